@@ -179,7 +179,7 @@ impl Node {
         tokio::spawn(server.console.keep());
         tokio::spawn(saving::save_when_asked(server.clone()));
         if cluster.is_none() {
-            server.context.saves.cover(saved);
+            server.context.saves.cover(saved, single::first(&hosted.keyspaces)?.total_bytes());
             tokio::spawn(single::save_when_due(server.clone()));
             journal::upkeep::start(&server);
         }
@@ -328,6 +328,7 @@ fn load_certificates(config: &Config) -> Result<Option<Arc<Certificates>>, Strin
 fn attach(server: &Arc<Server>, hosted: &Hosted, cluster: &ClusterTask) {
     server.context.users.replicate(cluster.me, cluster.changes.clone());
     server.budget.disk.get_or_init(|| cluster.inspector.disk_budget());
+    server.budget.reservations.get_or_init(|| cluster.inspector.reservations());
     settings::start(server, &cluster.bus);
     forwarding::serve(server, &cluster.bus);
     mirroring::serve(server, &cluster.bus);

@@ -10,6 +10,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use slotcast_base::shrinkage::{Need, Reading, Settling};
 use slotcast_base::time::Clock;
 use slotcast_cluster::directory::lock;
 use slotcast_config::Config;
@@ -29,6 +30,7 @@ use crate::node::journal::export;
 use crate::node::journal::folder::{Folder, Standing};
 use crate::node::journal::replay::replay;
 use crate::node::journal::rewrite::rewrite;
+use crate::node::journal::shrinking;
 use crate::node::journal::writer;
 use crate::node::leftovers;
 use crate::node::signals::Signals;
@@ -192,12 +194,15 @@ pub async fn save_now(server: &Server) -> Result<(), String> {
         own_directory(&config).map_err(|error| error.to_string())?;
         // The file gets no key of an unfinished import.
         let saved = Some(first.changes()).filter(|_| !first.import.is_active());
+        let before = first.total_bytes();
         save(&first, &path, now)?;
+        // The snapshot began in between.
+        let memory = before.max(first.total_bytes());
         // The next start would prefer it.
-        abandoned.iter().try_for_each(Folder::remove_abandoned).map(|()| saved)
+        abandoned.iter().try_for_each(Folder::remove_abandoned).map(|()| saved.zip(Some(memory)))
     });
-    if let Some(saved) = saved.await?? {
-        context.saves.cover(saved);
+    if let Some((saved, memory)) = saved.await?? {
+        context.saves.cover(saved, memory);
     }
     Ok(())
 }
@@ -214,6 +219,7 @@ async fn changes(keyspaces: &Keyspaces) -> Result<u64, String> {
 /// Asks for a save whenever `save` says so, for ever.
 pub async fn save_when_due(server: Arc<Server>) {
     let (context, mut switches) = (&server.context, 0);
+    let mut settling = Settling::default();
     loop {
         tokio::time::sleep(LOOK).await;
         if let Ok(changes) = changes(&context.keyspaces).await {
@@ -239,8 +245,18 @@ pub async fn save_when_due(server: Arc<Server>) {
             || has_switched && (relies_on_dump || would_reopen_import(&server).await)
         {
             context.saves.ask(now);
+        } else if settling.is_due(need_of_dump(&server), now) && context.saves.has_waited(&live.save, now) {
+            settling.note_attempt();
+            context.saves.ask(now);
         }
     }
+}
+
+/// The memory that `dump.rdb` would load to, and that the keys take.
+fn need_of_dump(server: &Server) -> Need {
+    let Ok(first) = first(&server.context.keyspaces) else { return Need::default() };
+    let current = first.total_bytes();
+    Need { at_start: server.context.saves.status().memory, data: Reading { current, recent: current } }
 }
 
 /// Whether a start would go back to the beginning of an import that is over.
@@ -284,6 +300,7 @@ pub async fn end(server: &Server, wish: AtEnd) -> Result<(), String> {
     if saves {
         // That may take minutes, in which clients are still served.
         wait_for_older(&context.saves).await;
+        rewrite_if_shrunk(server).await;
     }
     // SHUTDOWN NOSAVE is the way to end a script that never would.
     if wish.save != Some(false) || !server.scripts.are_any() {
@@ -325,6 +342,18 @@ pub async fn end(server: &Server, wish: AtEnd) -> Result<(), String> {
         let _ = folder.note_saved(true);
     }
     Ok(())
+}
+
+/// The next start replays the journal, though `dump.rdb` is as new, and may have room only for the keys that are left.
+async fn rewrite_if_shrunk(server: &Server) {
+    let config = server.context.config.clone();
+    let has_shrunk = shrinking::need(server, &config.live()).has_shrunk();
+    if has_shrunk && let Ok(first) = first(&server.context.keyspaces) {
+        info!("the keys have shrunk: rewriting the append-only log before the end");
+        if let Err(why) = apart(move || rewrite(&config, &first)).await.and_then(|rewritten| rewritten) {
+            warn!("the next start may need the memory of the former keys: {why}");
+        }
+    }
 }
 
 /// A save under way would put an older state in the place of the last one. None begins before this thread lets others run.

@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use slotcast_base::time::Millis;
 use slotcast_cluster::Cluster;
-use tokio::time::{Instant, sleep};
+use slotcast_raft::storage::shrinking::save_if_shrunk;
+use tokio::time::{Instant, sleep, timeout};
+use tracing::warn;
 
 use crate::server::Server;
 use crate::server::drain::Closed;
@@ -17,6 +19,8 @@ const SETTLING: Duration = Duration::from_millis(300);
 const NEXT_CALL: Millis = 1000;
 /// Between two looks at whether to go on waiting.
 const LOOK: Duration = Duration::from_millis(50);
+/// The stop waits so long for snapshots of keys that have shrunk. A supervisor's patience is short, and nothing is lost without them.
+const LAST_SNAPSHOTS: Duration = Duration::from_secs(10);
 
 /// Ends when neither the other nodes nor any client needs this one any more.
 pub async fn withdraw(cluster: &Cluster, server: &Server) {
@@ -50,10 +54,22 @@ async fn hand_over_and_drain(cluster: &Cluster, server: &Server) {
         server.drain.close_ports(Closed::All);
         server.drain.run(&context.clients).await;
         server.publisher.flush().await;
+        if context.saves.status().at_end.save != Some(false) {
+            unless_hurried(server, save_shrunk_keys(cluster)).await;
+        }
     };
     tokio::select! {
         () = leave => {}
         () = cluster.stay_aside() => {}
+    }
+}
+
+/// The next start may be on a machine that has room only for the keys that are left.
+async fn save_shrunk_keys(cluster: &Cluster) {
+    if timeout(LAST_SNAPSHOTS, save_if_shrunk(&cluster.groups())).await.is_err() {
+        warn!(
+            "the snapshots take too long for a stop: the next start may need the memory of the former keys"
+        );
     }
 }
 

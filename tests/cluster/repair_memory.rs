@@ -31,7 +31,7 @@ fn filled(name: &str, flags: &[&str], databases: usize) -> Cluster {
     cluster
 }
 
-fn peak_rss(cluster: &Cluster, node: usize) -> usize {
+pub fn peak_rss(cluster: &Cluster, node: usize) -> usize {
     let status = std::fs::read_to_string(format!("/proc/{}/status", cluster.pid(node))).unwrap();
     let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).unwrap();
     line.split_whitespace().next().unwrap().parse::<usize>().unwrap() << 10

@@ -48,6 +48,7 @@ mod request_cases;
 mod saving;
 mod script;
 mod scripts;
+mod shrinking;
 mod signals;
 mod supervision;
 mod tls;

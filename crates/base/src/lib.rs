@@ -11,6 +11,7 @@ pub mod log_clock;
 pub mod metrics;
 pub mod prefetch;
 pub mod share;
+pub mod shrinkage;
 pub mod suspend;
 pub mod time;
 pub mod timed_io;

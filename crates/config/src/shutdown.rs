@@ -1,6 +1,6 @@
 //! The options of SHUTDOWN, which `shutdown-on-sigterm` and `shutdown-on-sigint` take too.
 
-/// What they ask for. Only a single node saves: in a cluster the log holds what was acknowledged.
+/// What they ask for. A cluster's node saves only keys that have shrunk: its log holds what was acknowledged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct AtEnd {
     /// SAVE, NOSAVE.

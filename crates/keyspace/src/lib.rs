@@ -48,6 +48,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard, RwLock};
+use slotcast_base::shrinkage::Reading;
 use slotcast_lua::libraries::Libraries;
 use slotcast_lua::sources::Sources;
 use slotcast_wire::slot::SLOTS;
@@ -289,6 +290,19 @@ impl Keyspace {
     /// The bytes of the keys in all databases, of which this is the first.
     pub fn total_bytes(self: &Arc<Self>) -> u64 {
         self.databases().map(|keyspace| keyspace.usage().bytes.max(0) as u64).sum()
+    }
+
+    /// The same, with the most that they were since the last call. So only the owner of a [`Peak`](slotcast_base::shrinkage::Peak)
+    /// may ask. Databases count as if they had peaked together.
+    pub fn read_memory(self: &Arc<Self>) -> Reading {
+        let mut reading = Reading::default();
+        for keyspace in self.databases() {
+            let peak = keyspace.totals.take_peak();
+            let bytes = keyspace.usage().bytes.max(0);
+            reading.current += bytes as u64;
+            reading.recent += peak.max(bytes) as u64;
+        }
+        reading
     }
 
     /// A number that grows by about one with each change, over all databases together.

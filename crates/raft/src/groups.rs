@@ -8,7 +8,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, join};
 use openraft::{Config, Raft, SnapshotPolicy};
 use parking_lot::Mutex;
 use slotcast_base::id::{GroupId, MemberId, NodeId};
@@ -43,6 +43,7 @@ use crate::state::{GroupError, GroupOptions, GroupState, Timing};
 use crate::storage::applier::{Applier, Progress};
 use crate::storage::kept::Kept;
 use crate::storage::log_store::LogStore;
+use crate::storage::shrinking;
 use crate::storage::snapshot_file::{self, SnapshotDir};
 use crate::storage::state_machine::Adapter;
 use crate::wal::Key;
@@ -128,10 +129,11 @@ impl Groups {
         }
     }
 
-    /// Keeps the log and the `snapshots` within their volume, for ever (`raft/space`).
+    /// Keeps the log and the `snapshots` within their volume (`raft/space`) and in step with states that shrink, for ever.
     pub async fn keep_disk_budget(self, snapshots: Arc<dyn Disk>) {
         if let Some(wal) = self.wal() {
-            space::watch::watch(self.bus, wal, snapshots, self.members, self.budget).await;
+            let shrinking = shrinking::watch(self.bus.clone(), self.members.clone());
+            join(space::watch::watch(self.bus, wal, snapshots, self.members, self.budget), shrinking).await;
         }
     }
 
@@ -182,7 +184,7 @@ impl Groups {
         let _starting = self.durable.as_ref().map(|durable| durable.starting.try_read());
         let progress = Arc::<Progress>::default();
         let kept = Kept::new(SnapshotDir::of(&options), self.wal(), self.sending.clone());
-        let kept = Arc::new(kept.within(self.disk_budget(), machine.sizer()));
+        let kept = Arc::new(kept.within(self.disk_budget(), &*machine));
         let outside = Arc::new(self.outside(&options, &*machine, progress.clone()));
         let (network, inbox) =
             (Factory(outside.clone()), Inbox::new(machine.stager(), machine.workers(), kept.clone()));

@@ -21,7 +21,7 @@ mod rpc;
 mod runtime;
 pub mod space;
 pub mod state;
-mod storage;
+pub mod storage;
 pub mod wal;
 pub mod workers;
 

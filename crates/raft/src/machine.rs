@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use slotcast_base::log_clock::LogClock;
+use slotcast_base::shrinkage::Reading;
 
 use crate::recovery::continuity::Continuity;
 use crate::workers::{Work, Workers};
@@ -27,6 +28,9 @@ pub type Stager = Arc<dyn Fn() -> Box<dyn Staged> + Send + Sync>;
 
 /// Estimates the bytes of a snapshot that began now, rather too high than too low. It never waits.
 pub type Sizer = Box<dyn Fn() -> u64 + Send + Sync>;
+
+/// Reads the memory that a state takes. It never waits.
+pub type Gauge = Box<dyn Fn() -> Reading + Send + Sync>;
 
 /// A replicated state machine: the same entries in the same order make the same state on every member.
 pub trait Machine: Send + 'static {
@@ -80,6 +84,11 @@ pub trait Machine: Send + 'static {
 
     /// `None`: its snapshots are small, and about as long as the last one.
     fn sizer(&self) -> Option<Sizer> {
+        None
+    }
+
+    /// `None`: its state takes too little memory for a snapshot to be due when it shrinks.
+    fn gauge(&self) -> Option<Gauge> {
         None
     }
 

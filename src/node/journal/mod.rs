@@ -5,5 +5,6 @@ pub mod folder;
 mod frame;
 pub mod replay;
 pub mod rewrite;
+pub mod shrinking;
 pub mod upkeep;
 pub mod writer;

@@ -59,6 +59,7 @@ fn write_base(folder: &Folder, first: &Arc<Keyspace>, generation: u64) -> io::Re
         hold_between_scripts(first, Clock::System.machine(), SCRIPT_PATIENCE).map_err(io::Error::other)?;
     let mut cut = Cut::of_held(first, &held, WITHOUT_SCRIPTS).with_scripts(first).patient();
     let position = first.journal.begin(generation, first.lineage.load(Ordering::Acquire));
+    first.journal.peak.lock().begin_snapshot(first.read_memory());
     let import = first.import.status().encode();
     // That one is not held, so it may have writes that are neither in the base nor in the new log.
     if first.databases().count() > held.len() {
@@ -80,6 +81,7 @@ fn write_base(folder: &Folder, first: &Arc<Keyspace>, generation: u64) -> io::Re
     let bytes = file.metadata()?.len();
     fs::rename(folder.unfinished(generation), folder.base(generation))?;
     folder.sync()?;
+    first.journal.peak.lock().note_stored();
     first.journal.rebased(Base { generation, position, bytes });
     Ok(())
 }

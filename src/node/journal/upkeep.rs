@@ -1,9 +1,10 @@
-//! Rewrites a single node's journal when BGREWRITEAOF or its growth asks for it, and follows `CONFIG SET appendonly`.
+//! Rewrites a single node's journal when BGREWRITEAOF, its growth or a loss of keys asks for it, and follows `CONFIG SET appendonly`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::time::Duration;
 
+use slotcast_base::shrinkage::Settling;
 use slotcast_base::time::Millis;
 use slotcast_base::timed_io::TimedIo;
 use slotcast_config::setting::Live;
@@ -15,6 +16,7 @@ use crate::node::dump;
 use crate::node::journal::export;
 use crate::node::journal::folder::Folder;
 use crate::node::journal::rewrite::rewrite;
+use crate::node::journal::shrinking;
 use crate::node::single::{apart, first, own_directory};
 use crate::server::{Server, awaited_stage};
 
@@ -58,6 +60,7 @@ async fn watch_lag(server: Arc<Server>, was_stopped: Arc<AtomicBool>) {
 
 async fn keep(server: Arc<Server>, was_stopped: Arc<AtomicBool>) {
     let (context, journal, mut not_before) = (&server.context, &server.journal, 0);
+    let mut settling = Settling::default();
     loop {
         let is_asked = timeout(LOOK, context.rewrites.asked()).await.is_ok();
         if was_stopped.swap(false, SeqCst) | stop_if_failing(&server, &context.config.live()) {
@@ -80,6 +83,9 @@ async fn keep(server: Arc<Server>, was_stopped: Arc<AtomicBool>) {
             turn_off(&server).await.map_err(|why| format!("the append-only log is still there: {why}"))
         } else {
             if live.appendonly && is_due() {
+                context.rewrites.ask(now);
+            } else if settling.is_due(shrinking::need(&server, &live), now) {
+                settling.note_attempt();
                 context.rewrites.ask(now);
             }
             continue;

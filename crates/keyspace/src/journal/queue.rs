@@ -14,6 +14,7 @@ use std::task::{Poll, Waker};
 use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex, MutexGuard};
+use slotcast_base::shrinkage::Peak;
 use slotcast_base::version::NEWEST;
 
 use crate::journal::entry::Entry;
@@ -87,6 +88,8 @@ pub struct Journal {
     state: Mutex<State>,
     writer: OnceLock<Writer>,
     to_sync: Condvar,
+    /// The memory that a replay would need.
+    pub peak: Mutex<Peak>,
 }
 
 #[derive(Default)]

@@ -13,6 +13,9 @@ pub(crate) const STRIPES: usize = 8;
 /// Times that a sum is taken again because it has changed; then the last one counts.
 const REREADS: usize = 8;
 
+/// The sum is taken for the peak whenever a stripe's bytes grow past a multiple of 2 to this power (256 KiB), so few writes pay for it.
+const PEAK_STEP_BITS: u32 = 18;
+
 #[derive(Default)]
 #[repr(align(128))]
 struct Stripe {
@@ -20,6 +23,8 @@ struct Stripe {
     bytes: AtomicI64,
     volatile: AtomicI64,
     dated: AtomicI64,
+    /// The greatest sum of bytes that its threads have seen since [`Totals::take_peak`].
+    peak: AtomicI64,
 }
 
 /// Counters that threads move without waiting for one another.
@@ -81,16 +86,29 @@ impl Totals {
     /// Adds a difference.
     pub fn add(&self, by: Usage) {
         let stripe = &self.0[stripe_of_this_thread()];
-        for (counter, by) in [
-            (&stripe.keys, by.keys),
-            (&stripe.bytes, by.bytes),
-            (&stripe.volatile, by.volatile),
-            (&stripe.dated, by.dated),
-        ] {
+        for (counter, by) in
+            [(&stripe.keys, by.keys), (&stripe.volatile, by.volatile), (&stripe.dated, by.dated)]
+        {
             if by != 0 {
                 counter.fetch_add(by, Relaxed);
             }
         }
+        if by.bytes != 0 {
+            let before = stripe.bytes.fetch_add(by.bytes, Relaxed);
+            if before.wrapping_add(by.bytes) >> PEAK_STEP_BITS > before >> PEAK_STEP_BITS {
+                self.note_peak(stripe);
+            }
+        }
+    }
+
+    #[cold]
+    fn note_peak(&self, stripe: &Stripe) {
+        stripe.peak.fetch_max(self.sum().bytes, Relaxed);
+    }
+
+    /// The most bytes that growth has led to since the last call, less up to one [step](PEAK_STEP_BITS) for each stripe.
+    pub fn take_peak(&self) -> i64 {
+        self.0.iter().map(|stripe| stripe.peak.swap(0, Relaxed)).fold(0, i64::max)
     }
 
     /// The sum over all threads.
@@ -167,4 +185,25 @@ pub(crate) fn stripe_of_this_thread() -> usize {
     static NEXT: AtomicUsize = AtomicUsize::new(0);
     thread_local!(static STRIPE: usize = NEXT.fetch_add(1, Relaxed) % STRIPES);
     STRIPE.with(|stripe| *stripe)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_peak_is_remembered_until_it_is_taken_whichever_threads_made_it() {
+        let totals = Totals::default();
+        let grow = || {
+            for _ in 0..10_000 {
+                totals.add(Usage::of_bytes(1000));
+            }
+        };
+        std::thread::scope(|scope| scope.spawn(grow).join().unwrap());
+        grow();
+        totals.add(Usage::of_bytes(-20_000_000));
+        let peak = totals.take_peak();
+        assert!((20_000_000 - (1 << PEAK_STEP_BITS)..=20_000_000).contains(&peak), "{peak}");
+        assert_eq!((totals.take_peak(), totals.sum().bytes), (0, 0));
+    }
 }

@@ -80,7 +80,7 @@ pub struct Inside {
     pub condemned: OnceLock<String>,
     pub inbox: Inbox,
     pub kept: Arc<Kept>,
-    /// Leave to write a snapshot because the log has grown; the node's: one at a time.
+    /// Leave to write a snapshot because the log has grown or the state has shrunk; the node's: one at a time.
     pub saving: Arc<Semaphore>,
     /// The runtime that has the group's timers.
     pub runtime: Handle,
@@ -210,15 +210,41 @@ impl Inside {
         let Some((dir, _turn)) = self.kept.turn_to_save().await else {
             return Err(GroupError::Refused("this node keeps nothing on disk".into()));
         };
+        self.kept.note_cut();
         let (meta, cut) = self.cut().await?;
-        let saved = dir.save(&meta, cut, || self.kept.budget.is_compaction_due()).await;
+        let is_urgent =
+            || self.kept.budget.is_compaction_due() || self.kept.is_hurried.load(Ordering::Relaxed);
+        let saved = dir.save(&meta, cut, is_urgent).await;
         if matches!(saved, Err(SnapshotError::Lost(_))) {
             self.kept.lost.fetch_add(1, Ordering::Relaxed);
         }
         let bytes = saved.map_err(|error| GroupError::Unavailable(error.to_string()))?;
         let index = meta.last_log_id.map_or(0, |id| id.index);
-        self.kept.note(index, bytes);
+        self.kept.note_saved(index, bytes);
         Ok(index)
+    }
+
+    /// Whether its machine has a state to cut.
+    pub fn has_state(&self) -> bool {
+        !self.outside.progress.is_vacant() && self.outside.progress.halted().is_none()
+    }
+
+    /// Whether it has applied entries that its newest snapshot lacks.
+    pub fn has_unsaved_entries(&self) -> bool {
+        self.outside.progress.last_applied().map(|id| id.index) > self.kept.newest()
+    }
+
+    /// Lets the log go that the newest snapshot covers, without waiting for an idle driver. That of a leader with followers has to
+    /// do it, since it knows what they still need.
+    pub fn release_covered(&self) {
+        let is_followed = {
+            let state = self.state.borrow();
+            state.am_leader && state.voters.len() + state.learners.len() > 1
+        };
+        if !is_followed && let (Some((wal, key)), Some(covered)) = (self.log.behind_it(), self.kept.newest())
+        {
+            wal.release(key, covered);
+        }
     }
 
     /// A cut for a file, as soon as it can be had.

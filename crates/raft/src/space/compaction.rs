@@ -69,15 +69,9 @@ async fn compact(mut members: Vec<Arc<Inside>>) {
     members.sort_by_cached_key(|member| sizes(member).order());
     for member in members {
         let Some((wal, key)) = member.log.behind_it() else { continue };
-        let progress = &member.outside.progress;
-        let has_state = !progress.is_vacant() && progress.halted().is_none();
-        if has_state && progress.last_applied().map(|id| id.index) > member.kept.newest() {
+        if member.has_state() && member.has_unsaved_entries() {
             save(member.clone(), wal.behind(key)).await;
         }
-        // A leader's driver knows what its followers still need. An idle follower's driver would take its time.
-        let leads = member.state.borrow().am_leader;
-        if let Some(covered) = member.kept.newest().filter(|_| !leads) {
-            wal.release(key, covered);
-        }
+        member.release_covered();
     }
 }

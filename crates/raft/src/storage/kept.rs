@@ -4,9 +4,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
+use slotcast_base::shrinkage::{Need, Peak, Reading};
 use tokio::sync::{MutexGuard, OwnedSemaphorePermit, Semaphore};
 
-use crate::machine::{Sizer, Stager};
+use crate::machine::{Gauge, Machine, Sizer, Stager};
 use crate::runtime::types::{Entry, SnapshotMeta};
 use crate::space::budget::DiskBudget;
 use crate::storage::snapshot_file::{Finished, SnapshotDir, SnapshotError, Unfinished};
@@ -31,6 +32,11 @@ pub struct Kept {
     /// The budget of the disk that the files are on.
     pub budget: Arc<DiskBudget>,
     sizer: Option<Sizer>,
+    gauge: Option<Gauge>,
+    /// Locked while the gauge is read, so that it gets the readings in order.
+    peak: Mutex<Peak>,
+    /// The node's stop waits for its snapshots, so they are not paced.
+    pub is_hurried: AtomicBool,
     /// Snapshots that were given up since the newest file.
     pub lost: AtomicU32,
 }
@@ -50,13 +56,17 @@ impl Kept {
             running,
             budget: Arc::default(),
             sizer: None,
+            gauge: None,
+            peak: Mutex::default(),
+            is_hurried: AtomicBool::new(false),
             lost: AtomicU32::new(0),
         }
     }
 
-    /// The same within a node's budget.
-    pub fn within(self, budget: Arc<DiskBudget>, sizer: Option<Sizer>) -> Kept {
-        Kept { budget, sizer, ..self }
+    /// The same for this machine, within a node's budget.
+    pub fn within(self, budget: Arc<DiskBudget>, machine: &dyn Machine) -> Kept {
+        let gauge = machine.gauge().filter(|_| self.has_files());
+        Kept { budget, sizer: machine.sizer(), gauge, ..self }
     }
 
     /// Brings the newest snapshot on disk, if there is one, into the machine; what it covers, and the entries behind it.
@@ -87,6 +97,34 @@ impl Kept {
     /// Bytes of a file that began now, estimated.
     pub fn next_bytes(&self) -> u64 {
         self.sizer.as_ref().map_or_else(|| self.newest_bytes(), |sizer| sizer())
+    }
+
+    /// The memory that a start from the files would need, and that the state takes.
+    pub fn need(&self) -> Need {
+        let mut peak = self.peak.lock();
+        peak.observe(self.read_gauge())
+    }
+
+    /// The state is about to be cut for a file.
+    pub fn note_cut(&self) {
+        let mut peak = self.peak.lock();
+        peak.begin_snapshot(self.read_gauge());
+    }
+
+    /// That file, of so many bytes and up to this index, has been published.
+    pub fn note_saved(&self, index: u64, bytes: u64) {
+        self.peak.lock().note_stored();
+        self.note(index, bytes);
+    }
+
+    /// The state has just been replaced by that of the newest file.
+    pub fn note_installed(&self) {
+        self.note_cut();
+        self.peak.lock().note_stored();
+    }
+
+    fn read_gauge(&self) -> Reading {
+        self.gauge.as_ref().map(|gauge| gauge()).unwrap_or_default()
     }
 
     /// Begins the file of a snapshot on its way in, where there are files.

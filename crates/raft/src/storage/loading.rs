@@ -32,5 +32,7 @@ pub async fn load(
     }
     let staged = staged.map_err(|error| error.to_string())?;
     let installed = applier.call(move |applier| applier.install(meta, staged)).await;
-    installed.ok_or(ENDED)?.map_err(|error| error.to_string())
+    installed.ok_or(ENDED)?.map_err(|error| error.to_string())?;
+    kept.note_installed();
+    Ok(())
 }

@@ -9,5 +9,6 @@ pub(crate) mod pulling;
 mod records;
 pub(crate) mod retention;
 pub(crate) mod saving;
+pub mod shrinking;
 pub(crate) mod snapshot_file;
 pub(crate) mod state_machine;

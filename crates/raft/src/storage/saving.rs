@@ -5,13 +5,14 @@
 //! oldest file keeps all files. So all members are saved in turn, and the log is compared with all their snapshots together:
 //! however many there are, snapshots write half as much as the log does, or less: a small cache that turns over in seconds would
 //! be writing snapshots all the time, so where the disk has room to spare the log may grow longer, until the writes cease.
-//! Where it has too little, `raft/space` has snapshots written earlier.
+//! Where it has too little, `raft/space` has snapshots written earlier; where the states have shrunk, `raft/storage/shrinking`.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use slotcast_event_loop::class::Class;
 use slotcast_event_loop::spawn_joined;
+use tokio::sync::SemaphorePermit;
 use tokio::time::Instant;
 
 use crate::member::inside::Inside;
@@ -154,8 +155,13 @@ fn uncovered_entries(inside: &Inside) -> u64 {
 
 /// Writes a snapshot, after the log has `grown` by so many bytes; whether it is on the disk.
 pub async fn save(inside: Arc<Inside>, grown: u64) -> bool {
+    let Ok(turn) = inside.saving.acquire().await else { return false };
+    save_in_turn(&inside, grown, turn).await
+}
+
+/// The same for a caller that has the node's [turn](Inside::saving).
+pub async fn save_in_turn(inside: &Inside, grown: u64, _turn: SemaphorePermit<'_>) -> bool {
     let group = inside.options.group;
-    let Ok(_turn) = inside.saving.acquire().await else { return false };
     let begun = Instant::now();
     match inside.save_snapshot().await {
         Ok(index) => {

@@ -163,7 +163,9 @@ impl RaftStateMachine<TypeConfig> for Adapter {
         self.handed = meta.clone();
         let meta = meta.clone();
         let installed = self.applier.call(move |applier| applier.install(meta, staged)).await;
-        installed.ok_or_else(ended)?.map_err(io::Error::other)
+        installed.ok_or_else(ended)?.map_err(io::Error::other)?;
+        self.kept.note_installed();
+        Ok(())
     }
 
     /// A fresh cut, whenever a follower needs one. While none can be had (as many as may be are being sent, or the machine

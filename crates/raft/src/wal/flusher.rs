@@ -99,6 +99,7 @@ impl Flusher {
         self.tell();
         let mut writer = self.shared.writer.lock();
         writer.resize();
+        writer.end_segment_if_asked();
         writer.retry();
         let mut front = self.shared.front.lock();
         // Only another sync shows that a slow disk has recovered.

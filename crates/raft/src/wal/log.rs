@@ -239,6 +239,12 @@ impl Wal {
         self.shared.catalog.lock().new_sizes = Some(sizes);
     }
 
+    /// Goes on in a new, short segment: the one that is written to can never be removed.
+    pub(crate) async fn end_segment(&self) -> io::Result<()> {
+        self.shared.catalog.lock().ends_segment = true;
+        self.flush().await
+    }
+
     /// Says whether this node refuses growth for lack of room on the disk.
     pub fn set_cramped(&self, is_cramped: bool) {
         self.shared.is_cramped.store(is_cramped, Ordering::Relaxed);

@@ -62,6 +62,8 @@ pub(in crate::wal) struct Catalog {
     pub places: BTreeMap<Key, Places>,
     /// The sizes that suit the volume, until the writer has taken them over.
     pub new_sizes: Option<Sizes>,
+    /// Whether the writer is asked to [end its segment](Writer::end_segment_if_asked).
+    pub ends_segment: bool,
 }
 
 /// See the module. Its owner locks it.
@@ -113,7 +115,7 @@ impl Writer {
             tail: Tail::new(file.clone(), sizes.room),
             size: sizes.first,
             sizes,
-            catalog: Arc::new(Mutex::new(Catalog { ledger, places, new_sizes: None })),
+            catalog: Arc::new(Mutex::new(Catalog { ledger, places, new_sizes: None, ends_segment: false })),
             heads,
             note,
             told: SmallVec::new(),
@@ -182,6 +184,22 @@ impl Writer {
             && self.size.max(self.tail.at) > sizes.longest * 3 / 2
             && let Err(error) = self.rotate()
         {
+            self.note_error(&error);
+        }
+    }
+
+    /// Goes on in a segment as short as the first, and gives up a longer one that is prepared. To be called by the flusher.
+    pub fn end_segment_if_asked(&mut self) {
+        if !std::mem::take(&mut self.catalog.lock().ends_segment) || self.failed.is_some() {
+            return;
+        }
+        let called = name(self.header.number + 1);
+        if self.prepared.take().is_some() {
+            // If it stays, the next start removes it.
+            let _ = self.disk.remove(&(called.clone() + UNFINISHED));
+        }
+        let size = self.sizes.first.min(self.sizes.longest);
+        if let Err(error) = self.disk.create(&called).and_then(|file| self.enter_next((file, size), false)) {
             self.note_error(&error);
         }
     }

@@ -16,7 +16,7 @@ use slotcast_base::version::FIRST;
 use slotcast_command::spec::Run;
 use slotcast_keyspace::memory::slot::KeyVersion;
 use slotcast_keyspace::reclaim::eviction::Cause;
-use slotcast_raft::machine::{Cut, Local, Machine, Sizer, Stager, TooNew, apply_each};
+use slotcast_raft::machine::{Cut, Gauge, Local, Machine, Sizer, Stager, TooNew, apply_each};
 use slotcast_raft::recovery::continuity::Continuity;
 use slotcast_wire::reply::{Proto, Reply};
 use slotcast_wire::request::{self, Limits, Request, RequestParser};
@@ -479,6 +479,11 @@ impl Machine for ShardMachine {
     fn sizer(&self) -> Option<Sizer> {
         let keyspace = Arc::downgrade(&self.shard.keyspace);
         Some(Box::new(move || keyspace.upgrade().map_or(0, |keyspace| snapshot::estimate(&keyspace))))
+    }
+
+    fn gauge(&self) -> Option<Gauge> {
+        let keyspace = Arc::downgrade(&self.shard.keyspace);
+        Some(Box::new(move || keyspace.upgrade().map(|keyspace| keyspace.read_memory()).unwrap_or_default()))
     }
 
     fn stager(&self) -> Stager {

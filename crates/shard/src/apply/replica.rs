@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use slotcast_base::log_clock::LogClock;
-use slotcast_raft::machine::{Cut, Local, Machine, Sizer, Stager, TooNew};
+use slotcast_raft::machine::{Cut, Gauge, Local, Machine, Sizer, Stager, TooNew};
 use slotcast_raft::recovery::continuity::Continuity;
 use slotcast_raft::workers::{Work, Workers};
 
@@ -94,6 +94,10 @@ impl Machine for Replica {
 
     fn sizer(&self) -> Option<Sizer> {
         self.machine.sizer()
+    }
+
+    fn gauge(&self) -> Option<Gauge> {
+        self.machine.gauge()
     }
 
     fn stager(&self) -> Stager {
