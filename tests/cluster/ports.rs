@@ -129,6 +129,12 @@ fn it_does_not_matter_which_node_a_connection_reaches() {
         "an address is one node's: {got:?}"
     );
     assert!(got[1].ends_with("hz 12"), "{got:?}");
+    assert_eq!(said(standalone[0], "CONFIG SET Availability-Zone a hz 13"), "+OK");
+    assert!(said(standalone[0], "CONFIG SET availability-zone b hz never").starts_with("-ERR CONFIG SET"));
+    let got = [0, 1].map(|n| said(standalone[n], "CONFIG GET availability-zone\r\nCONFIG GET hz"));
+    assert_eq!(got, ["*2 availability-zone a *2 hz 13", "*2 availability-zone  *2 hz 13"]);
+    let own_port = format!("CONFIG SET port {} availability-zone \"\"", cluster.ports[0]);
+    assert_eq!(said(standalone[0], &own_port), "+OK", "the other nodes would refuse that port");
     assert!(said(standalone[0], "CONFIG SET hz never").starts_with("-ERR CONFIG SET failed"));
     assert_eq!(said(standalone[1], "MULTI\r\nCONFIG SET hz 11\r\nEXEC"), "+OK +QUEUED *1 +OK");
     cluster
