@@ -1,5 +1,6 @@
 """The checks before an import: each refusal names its cause and remedy, and neither side is changed."""
 
+import re
 import socketserver
 import threading
 
@@ -37,8 +38,36 @@ def test_a_check_changes_neither_side() -> None:
         before = traces(source)
         assert "warning" not in follow(source, target, "--check").ends(0, "2 keys", "the checks have passed")
         assert traces(source) == before
-        assert "cmdstat_scan" not in source.info(), "INFO rules other types out, also with a module loaded"
+        scans = source.info()["cmdstat_scan"]
+        assert scans.startswith("calls=1,"), "only the sample: INFO rules other types out, also with a module loaded"
     assert target.call("SET", "a", 1, "NX") == "OK"
+
+
+def test_the_room_is_estimated_from_a_sample() -> None:
+    source, target = Redis("valkey", "--list-compress-depth", 1, "--maxmemory-policy", "allkeys-lru"), Slotcast("--maxmemory", "8mb")
+    source.call("RPUSH", "list", *(f"{n:x>200}" for n in range(2000)))
+    source.call("EVAL", "for n = 1, 40 do redis.call('restore', n, 0, redis.call('dump', 'list'), 'idletime', 5000) end", 0)
+    source.pipeline([("SET", n, n) for n in range(2000)], db=3)
+    assert int(source.info()["used_memory"]) < 4 << 20
+    said = follow(source, target, "--check").ends(1, "raise its maxmemory")
+    assert all(idle >= 5000 for idle in source.pipeline(("OBJECT", "IDLETIME", n) for n in range(1, 41)))
+
+    source.call("ACL", "SETUSER", "mover", "on", "nopass", "~*", "+@all", "-dump")
+    follow(source, target, "--check", "--source-user", "mover").ends(0, "no sample could be read (NOPERM")
+
+    target.call("CONFIG", "SET", "maxmemory", "32mb")
+    caught_up(source, target, follow(source, target))
+    estimate = float(re.findall(r"take about ([\d.]+) MiB", said)[0]) * (1 << 20)
+    assert 0.8 < estimate / int(target.info()["used_memory_dataset"]) < 1.2, said
+
+
+def test_the_sample_reads_no_large_value() -> None:
+    source = Redis()
+    source.call("SET", "large", "x" * (2 << 20))
+    # MEMORY USAGE looks at five fields unless it is told otherwise.
+    source.call("HSET", "uneven", "large", "x" * (1 << 20), *(word for n in range(5000) for word in (n, n)))
+    follow(source, Slotcast(), "--check").ends(0, "100 % of that was not measured")
+    assert "cmdstat_dump" not in source.info()
 
 
 def test_all_refusals_come_at_once() -> None:

@@ -10,12 +10,13 @@ use crate::client::nodes::Nodes;
 use crate::client::reply::{bytes, elements, field, lines, number, part};
 use crate::client::target::{Address, Target};
 use crate::follow::preflight::findings::Findings;
+use crate::follow::preflight::room::Estimate;
 use crate::follow::preflight::server::{Server, sum};
 use crate::follow::target::ImportError;
 
 /// The first cluster version with imports.
 const IMPORT_VERSION: u64 = 6;
-/// A fuller target gets a warning, as the same keys do not take the same memory on both sides.
+/// A fuller target gets a warning, as the memory that the keys need is only estimated.
 const TIGHT_PERCENT: u64 = 70;
 /// Writes that take from one key and give to another, so that they cannot be divided among shards.
 const ACROSS_KEYS: &str = "bitop blmove brpoplpush copy geosearchstore lmove move pfmerge rename renamenx rpoplpush \
@@ -67,7 +68,13 @@ pub fn explain(error: &ImportError, leaders: &[Server], findings: &mut Findings)
 }
 
 /// All checks of a slotcast with so many shards, before a new import.
-pub fn check(masters: &mut [Server], leaders: &mut [Server], shards: usize, findings: &mut Findings) {
+pub fn check(
+    masters: &mut [Server],
+    leaders: &mut [Server],
+    shards: usize,
+    needed: &Estimate,
+    findings: &mut Findings,
+) {
     let keys = sum(leaders.iter().map(Server::keys));
     if keys > 0 {
         findings.refuse(
@@ -91,7 +98,7 @@ pub fn check(masters: &mut [Server], leaders: &mut [Server], shards: usize, find
     let (nodes, replicas) = (number(&cluster, "cluster_known_nodes"), leader.setting("cluster-copies"));
     let capacity =
         limit.map(|limit| capacity(limit, nodes.unwrap_or(1), replicas.unwrap_or(1), shards as u64));
-    check_memory(sum(masters.iter().map(Server::dataset)), capacity, findings);
+    check_memory(needed, capacity, findings);
     check_commands(masters, leader, findings);
 }
 
@@ -121,22 +128,27 @@ fn capacity(limit: u64, nodes: u64, replicas: u64, shards: u64) -> u64 {
     (limit.saturating_mul(nodes) / replicas.max(1)).min(limit.saturating_mul(shards)).max(limit)
 }
 
-fn check_memory(dataset: u64, capacity: Option<u64>, findings: &mut Findings) {
+fn check_memory(needed: &Estimate, capacity: Option<u64>, findings: &mut Findings) {
     let Some(capacity) = capacity else {
         return findings.warn("the target does not tell its memory", "give its user +info");
     };
     let fact = format!(
-        "the source's keys take about {}, and the target has memory for {}",
-        HumanBytes(dataset),
+        "the source's keys take about {} here, and the target has memory for {}",
+        HumanBytes(needed.bytes),
         HumanBytes(capacity)
     );
     let remedy = "raise its maxmemory or add nodes, as nothing is evicted during an import";
-    if dataset > capacity {
+    if needed.bytes > capacity {
         findings.refuse(&fact, remedy);
-    } else if dataset > capacity / 100 * TIGHT_PERCENT {
+    } else if needed.bytes > capacity / 100 * TIGHT_PERCENT {
         findings.warn(&fact, remedy);
     } else {
         findings.remarks.push(fact);
+    }
+    if let Some(doubt) = &needed.doubt {
+        findings
+            .remarks
+            .push(format!("{doubt}; the source's own sizes stand in, and compressed values take more here"));
     }
 }
 

@@ -4,6 +4,7 @@ pub mod findings;
 mod fit;
 mod modules;
 mod replication;
+mod room;
 mod server;
 mod types;
 
@@ -21,6 +22,8 @@ use crate::follow::target::ImportError;
 
 /// How long the search for keys of other types may delay an import.
 const SEARCH_TIME: Duration = Duration::from_secs(5);
+/// How long the sample for the estimate of memory may delay it.
+const SAMPLE_TIME: Duration = Duration::from_secs(4);
 /// The positions that a shard keeps.
 const MAX_MASTERS: usize = 256;
 
@@ -66,7 +69,8 @@ impl Preflight<'_> {
             (leaders, Start::Refused(error)) => fit::explain(error, &leaders.unwrap_or_default(), findings),
             (Err(why), _) => findings.refuse(&format!("the target: {why}"), "see `slotcast status URL`"),
             (Ok(mut leaders), Start::New(shards)) => {
-                fit::check(&mut masters, &mut leaders, shards, findings);
+                let needed = room::estimate(&masters, self.source.login(), Instant::now() + SAMPLE_TIME);
+                fit::check(&mut masters, &mut leaders, shards, &needed, findings);
                 if shards > 1 && !self.source.is_cluster() {
                     fit::check_keys_together(&masters, findings);
                 }

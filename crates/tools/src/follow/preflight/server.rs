@@ -56,7 +56,7 @@ impl Server {
         sum(self.databases().into_values())
     }
 
-    /// Roughly the bytes that its keys and values take in slotcast.
+    /// Roughly the bytes that its keys and values take there, counted as slotcast counts its own.
     pub fn dataset(&self) -> u64 {
         let [dataset, used] = ["used_memory_dataset", "used_memory"].map(|name| number(&self.report, name));
         // Redis computes the first by a subtraction, which can wrap around.

@@ -12,7 +12,7 @@ use crate::follow::preflight::findings::Findings;
 use crate::follow::preflight::server::{Server, sum};
 
 /// What TYPE calls the types that can be imported.
-const TYPES: &[&str] = &["string", "list", "set", "zset", "hash", "stream", "ReJSON-RL", "MBbloom--"];
+pub const TYPES: &[&str] = &["string", "list", "set", "zset", "hash", "stream", "ReJSON-RL", "MBbloom--"];
 /// The histograms of Redis 8's `INFO keysizes` that count keys of those types.
 const HISTOGRAMS: &[&str] = &["strings_sizes", "lists_items", "sets_items", "zsets_items", "hashes_items"];
 /// Modules that have no other types. `bf` has: Cuckoo filters and sketches in Redis, and another Bloom filter in Valkey.
