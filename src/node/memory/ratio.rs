@@ -18,6 +18,8 @@ const MIN_RATIO: f64 = 0.5;
 const MAX_RATIO: f64 = 32.0;
 /// In a smaller replica, a few writes that only one node has applied would decide the ratio.
 const MIN_BYTES: u64 = 32 << 10;
+/// A replica that is being rebuilt gains on the one here by at least this factor within [`LAG`].
+const MIN_GAIN: f64 = 1.001;
 
 /// The two replicas at one moment.
 #[derive(Clone, Copy, Debug)]
@@ -34,8 +36,6 @@ pub struct Sizes {
 #[derive(Debug)]
 pub struct Ratio {
     value: f64,
-    /// The other replica seems to be in the middle of a rebuild.
-    is_partial: bool,
     seen: Option<Seen>,
 }
 
@@ -45,6 +45,8 @@ struct Seen {
     /// The sizes here in the present period, and in those before it.
     ranges: [Range; 1 + PERIODS],
     period_began: Instant,
+    /// While the other replica may be in the middle of a rebuild: its bytes for each one here when it last gained, and when that was.
+    rebuild: Option<(f64, Instant)>,
 }
 
 /// The last change of the reported size.
@@ -76,7 +78,8 @@ impl Range {
 impl Seen {
     fn new(Sizes { own, reported, .. }: Sizes, now: Instant) -> Self {
         let change = Change { from: 0, to: reported, own, at: now };
-        Self { change, ranges: [Range::of(own); 1 + PERIODS], period_began: now }
+        // The first report may come in the middle of a rebuild.
+        Self { change, ranges: [Range::of(own); 1 + PERIODS], period_began: now, rebuild: Some((0.0, now)) }
     }
 
     /// Takes in the sizes, and returns those here that the report may belong to.
@@ -97,9 +100,8 @@ impl Seen {
 }
 
 impl Default for Ratio {
-    /// The first report may come in the middle of a rebuild.
     fn default() -> Self {
-        Self { value: 1.0, is_partial: true, seen: None }
+        Self { value: 1.0, seen: None }
     }
 }
 
@@ -127,12 +129,17 @@ impl Ratio {
         let highest = to as f64 / if sizes.leads { least.max(1) } else { own } as f64;
         let is_moving = now < at + LAG;
         let has_collapsed = is_moving && to < from / 2 && highest < self.value / 2.0;
-        self.is_partial = highest < MIN_RATIO || has_collapsed || self.is_partial && is_moving && to > from;
+        let reached = to as f64 / own as f64;
+        let has_gained = seen.rebuild.is_some_and(|(before, _)| reached > before * MIN_GAIN);
+        if highest < MIN_RATIO || has_collapsed || has_gained {
+            seen.rebuild = Some((reached, now));
+        }
+        seen.rebuild.take_if(|(_, gained)| *gained + LAG <= now);
         // A replica that shrinks may still have evictions to apply, however long ago they were made here.
         let is_shrinking = is_moving && to < from;
         if lowest > self.value && !is_shrinking {
             self.value = lowest.min(MAX_RATIO);
-        } else if highest < self.value && !self.is_partial {
+        } else if highest < self.value && seen.rebuild.is_none() {
             self.value = highest;
         }
     }
@@ -174,12 +181,23 @@ mod tests {
     }
 
     #[test]
-    fn a_larger_replica_counts_from_its_first_report_and_a_smaller_one_once_it_stands() {
+    fn a_larger_replica_counts_from_its_first_report_and_a_smaller_one_later() {
         let first = |reported| Leader::settled(0, 0).sees(8 * MB, reported);
         assert_eq!([96 * MB, 8 * MB, 7 * MB, 0, u64::MAX].map(first), [12.0, 1.0, 1.0, 1.0, MAX_RATIO]);
         let settled = |reported| Leader::settled(8 * MB, reported).ratio.get();
         assert_eq!([96 * MB, 7 * MB, MB].map(settled), [12.0, 0.875, 1.0]);
         assert_eq!(Leader::settled(100, MB).ratio.get(), 1.0);
+    }
+
+    #[test]
+    fn a_smaller_replica_counts_while_both_grow() {
+        let mut ratio = Ratio::default();
+        let begun = Instant::now();
+        for step in 0..20 {
+            let own = u64::from(step) * 8 * MB;
+            ratio.observe(Sizes { own, reported: own / 8 * 7, leads: false }, begun + STEP * step);
+        }
+        assert_eq!(ratio.get(), 0.875);
     }
 
     #[test]
