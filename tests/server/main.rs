@@ -7,6 +7,7 @@ mod appendonly;
 mod backups;
 mod bad_disk;
 mod blocking;
+mod collection_memory;
 mod configuration;
 mod console;
 mod databases;

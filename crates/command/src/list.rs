@@ -225,7 +225,7 @@ fn lindex(keys: &Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
     let list = keys.get::<List>(args.at(1))?;
     let index = list.map(|_| integer(args.at(2))).transpose()?;
     match list.zip(index).and_then(|(list, index)| list.get(position(index, list.len())?)) {
-        Some(element) => reply.bulk(element),
+        Some(element) => reply.bulk(&element),
         None => reply.null(),
     }
     Ok(())
@@ -241,7 +241,7 @@ fn lrange(keys: &Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
     let start = reply.mark();
     reply.array(positions.len());
     for element in list.range(positions) {
-        reply.bulk(element);
+        reply.bulk(&element);
         check(reply, start)?;
     }
     Ok(())

@@ -353,7 +353,6 @@ impl Locked<'_> {
             used.note(record);
         }
         // Also what has changed nothing may have given the value another form.
-        record.follow_elements();
         keyspace.totals.add(record.usage() - before);
         keyspace.deadlines.note((slot_number, hash), lasted, record.lasts_until(), used.now);
         if changed {

@@ -36,9 +36,7 @@ fn shift(record: &mut Record, shifted: &dyn Fn(Millis) -> Millis) {
         let old = std::mem::replace(record, Record::inline(b"", b"", None));
         *record = old.with_deadline(Some(shifted(deadline)));
     }
-    // What is packed into its record holds no times.
-    if record.is_boxed() {
+    if record.is_boxed() || record.usage().dated > 0 {
         record.edit(|value| value.collection_mut().into_iter().for_each(|value| value.shift_times(shifted)));
-        record.follow_elements();
     }
 }

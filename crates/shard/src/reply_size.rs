@@ -9,6 +9,9 @@ use slotcast_wire::number::parse_i64;
 /// Bytes of replies that the reads of one write batch may add up to. Further reads wait until those replies are sent.
 pub const BATCH_REPLY_BYTES: usize = 1 << 20;
 
+/// What an element takes in a reply beyond its memory, about: its framing, and the digits of a number.
+const ELEMENT_BYTES: usize = 8;
+
 /// With a negative count these name the same element many times.
 const DRAWS: [&str; 3] = ["srandmember", "hrandfield", "zrandmember"];
 
@@ -17,7 +20,8 @@ pub fn estimate(locked: &Locked<'_>, command: &Command, args: Args<'_>) -> usize
     let is_fast = command.flags.has(Flags::FAST);
     let of_key = |position: &_| {
         let Some(record) = locked.live(args.at(*position as usize)) else { return 0 };
-        let (bytes, elements) = (record.memory(), record.value().len());
+        let elements = record.value().len();
+        let bytes = record.memory() + elements * ELEMENT_BYTES;
         match bytes.checked_div(elements) {
             _ if is_fast && matches!(command.group, "generic" | "bitmap" | "bf") => 0,
             // Each path may match the whole document.

@@ -3,6 +3,7 @@
 use slotcast_base::time::Millis;
 use slotcast_keyspace::locked::Locked;
 use slotcast_keyspace::types::collection::Collection;
+use slotcast_keyspace::types::element::Element;
 use slotcast_keyspace::types::hash::Hash;
 use slotcast_wire::args::Args;
 use slotcast_wire::reply::{Proto, Reply};
@@ -68,8 +69,8 @@ fn hgetall(keys: &Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome 
     let hash = keys.get::<Hash>(args.at(1))?;
     reply.map(hash.map_or(0, |hash| hash.count(keys.now())));
     for (field, value) in hash.iter().flat_map(|hash| hash.iter(keys.now())) {
-        reply.bulk(field);
-        reply.bulk(value);
+        reply.bulk(&field);
+        reply.bulk(&value);
     }
     Ok(())
 }
@@ -77,14 +78,14 @@ fn hgetall(keys: &Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome 
 fn hkeys(keys: &Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
     let hash = keys.get::<Hash>(args.at(1))?;
     reply.array(hash.map_or(0, |hash| hash.count(keys.now())));
-    hash.iter().flat_map(|hash| hash.iter(keys.now())).for_each(|(field, _)| reply.bulk(field));
+    hash.iter().flat_map(|hash| hash.iter(keys.now())).for_each(|(field, _)| reply.bulk(&field));
     Ok(())
 }
 
 fn hvals(keys: &Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
     let hash = keys.get::<Hash>(args.at(1))?;
     reply.array(hash.map_or(0, |hash| hash.count(keys.now())));
-    hash.iter().flat_map(|hash| hash.iter(keys.now())).for_each(|(_, value)| reply.bulk(value));
+    hash.iter().flat_map(|hash| hash.iter(keys.now())).for_each(|(_, value)| reply.bulk(&value));
     Ok(())
 }
 
@@ -100,10 +101,10 @@ fn hscan(keys: &Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
     write_cursor(reply, positions.start as u64);
     let (mark, mut found) = (reply.mark(), 0);
     for (field, value) in positions.filter_map(|position| hash.at(position, keys.now())) {
-        if options.wants(field) {
-            reply.bulk(field);
+        if options.wants(&field) {
+            reply.bulk(&field);
             if options.with_values {
-                reply.bulk(value);
+                reply.bulk(&value);
             }
             found += 1 + usize::from(options.with_values);
         }
@@ -116,7 +117,7 @@ fn hrandfield(keys: &Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outco
     let Some(count) = args.get(2) else {
         let fields = keys.get::<Hash>(args.at(1))?.map(|hash| Present::new(hash, keys));
         match fields.as_ref().and_then(|fields| fields.at(fields.draw(keys))) {
-            Some((field, _)) => reply.bulk(field),
+            Some((field, _)) => reply.bulk(&field),
             None => reply.null(),
         }
         return Ok(());
@@ -160,7 +161,7 @@ impl<'a> Present<'a> {
         Self { hash, now, len, listed: is_listed.then(|| (0..hash.len()).filter(there).collect()) }
     }
 
-    fn at(&self, position: usize) -> Option<(&'a [u8], &'a [u8])> {
+    fn at(&self, position: usize) -> Option<(Element<'a>, Element<'a>)> {
         self.hash.at(position, self.now)
     }
 
@@ -200,9 +201,9 @@ fn write_fields(
         if paired {
             reply.array(2);
         }
-        reply.bulk(field);
+        reply.bulk(&field);
         if with_values {
-            reply.bulk(value);
+            reply.bulk(&value);
         }
         check(reply, start)?;
     }

@@ -249,14 +249,12 @@ fn hsetex(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outco
     let later = deadline.filter(|at| *at > now);
     keys.edit(key, |hash: &mut Hash| {
         for (field, value) in pairs.clone() {
-            if options.expiry == Expiry::Undated {
-                hash.change(field, value, now);
-            } else {
-                hash.set(field, value, now);
-            }
-            if later.is_some() {
-                hash.date(field, later);
-            }
+            hash.set_dated(
+                field,
+                value,
+                now,
+                |old| if options.expiry == Expiry::Undated { old } else { later },
+            );
         }
         (true, ())
     })?;
@@ -318,7 +316,7 @@ fn take_each(
 ) -> Outcome {
     let now = keys.now();
     let hash = keys.get::<Hash>(key)?;
-    let size: usize = fields.iter().filter_map(|field| hash?.get(field, now)).map(<[u8]>::len).sum();
+    let size: usize = fields.iter().filter_map(|field| hash?.get(field, now)).map(|value| value.len()).sum();
     if size > MAX_REPLY {
         return Err(CommandError::REPLY_TOO_LONG);
     }
@@ -328,7 +326,7 @@ fn take_each(
         for field in fields {
             match hash.get(field, now) {
                 Some(value) => {
-                    reply.bulk(value);
+                    reply.bulk(&value);
                     changed |= f(hash, field);
                 }
                 None => reply.null(),

@@ -131,7 +131,7 @@ fn hsetnx(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outco
 
 fn hget(keys: &Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
     match keys.get::<Hash>(args.at(1))?.and_then(|hash| hash.get(args.at(2), keys.now())) {
-        Some(value) => reply.bulk(value),
+        Some(value) => reply.bulk(&value),
         None => reply.null(),
     }
     Ok(())
@@ -143,7 +143,7 @@ fn hmget(keys: &Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
     reply.array(args.len() - 2);
     for field in args.from(2) {
         match hash.and_then(|hash| hash.get(field, keys.now())) {
-            Some(value) => reply.bulk(value),
+            Some(value) => reply.bulk(&value),
             None => reply.null(),
         }
         check(reply, start)?;
@@ -169,7 +169,7 @@ fn hexists(keys: &Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome 
 
 fn hstrlen(keys: &Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
     let value = keys.get::<Hash>(args.at(1))?.and_then(|hash| hash.get(args.at(2), keys.now()));
-    reply.integer(value.map_or(0, <[u8]>::len) as i64);
+    reply.integer(value.map_or(0, |value| value.len()) as i64);
     Ok(())
 }
 
@@ -214,7 +214,7 @@ fn change<R>(
     let (field, now) = (args.at(2), keys.now());
     keys.edit(args.at(1), |hash: &mut Hash| {
         let mut text = Vec::new();
-        let result = f(hash.get(field, now), &mut text);
+        let result = f(hash.get(field, now).as_deref(), &mut text);
         if result.is_ok() {
             hash.change(field, &text, now);
         }

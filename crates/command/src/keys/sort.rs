@@ -9,6 +9,7 @@ use std::ops::Range;
 use slotcast_keyspace::event::Class;
 use slotcast_keyspace::locked::{Deadline, Locked};
 use slotcast_keyspace::types::collection::Collection;
+use slotcast_keyspace::types::element::Element;
 use slotcast_keyspace::types::hash::Hash;
 use slotcast_keyspace::types::list::{End, List};
 use slotcast_keyspace::types::set::Set;
@@ -67,7 +68,7 @@ fn sort(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome
             if bytes > MAX_REPLY {
                 return Err(CommandError::REPLY_TOO_LONG);
             }
-            list.push(End::Right, value);
+            list.push(End::Right, &value);
         }
     }
     reply.integer(list.len() as i64);
@@ -86,7 +87,7 @@ fn answer(keys: &Locked<'_>, key: &[u8], options: &SortOptions<'_>, reply: &mut 
     for element in elements {
         for value in values(keys, options, element) {
             match value {
-                Some(value) => reply.bulk(value),
+                Some(value) => reply.bulk(&value),
                 None => reply.null(),
             }
             check(reply, start)?;
@@ -99,20 +100,20 @@ fn answer(keys: &Locked<'_>, key: &[u8], options: &SortOptions<'_>, reply: &mut 
 fn values<'a>(
     keys: &'a Locked<'_>,
     options: &SortOptions<'a>,
-    element: &'a [u8],
-) -> impl Iterator<Item = Option<&'a [u8]>> {
+    element: Element<'a>,
+) -> impl Iterator<Item = Option<Element<'a>>> {
     let itself = options.get.is_empty().then_some(Some(element));
     itself.into_iter().chain(options.get.iter().map(move |pattern| named(keys, pattern, element)))
 }
 
 /// The string that a pattern names for an element.
-fn named<'a>(keys: &'a Locked<'_>, pattern: &[u8], element: &'a [u8]) -> Option<&'a [u8]> {
+fn named<'a>(keys: &'a Locked<'_>, pattern: &[u8], element: Element<'a>) -> Option<Element<'a>> {
     if pattern == b"#" {
         return Some(element);
     }
-    match name(pattern, element)? {
+    match name(pattern, &element)? {
         (key, Some(field)) => keys.get::<Hash>(&key).ok()??.get(field, keys.now()),
-        (key, None) => keys.string(&key).ok()?,
+        (key, None) => keys.string(&key).ok()?.map(Element::from),
     }
 }
 
@@ -132,7 +133,7 @@ pub fn read_for_by<'a>(keys: &Locked<'_>, args: Args<'a>) -> Option<impl Iterato
     let by = SortOptions::parse(args, true).ok()?.by.filter(|by| by.contains(&b'*'))?;
     let value = keys.collection(keys.live(args.at(1))?)?;
     let all = elements(value, 0..value.collection()?.1.len()).ok()?;
-    Some(names(vec![by], all.into_iter().map(Box::from).collect()))
+    Some(names(vec![by], all.into_iter().map(|element| Box::from(&*element)).collect()))
 }
 
 /// The keys that it reads for GET. `keys` needs to hold those for BY too.
@@ -141,7 +142,8 @@ pub fn read_for_get<'a>(
     args: Args<'a>,
 ) -> Option<impl Iterator<Item = Vec<u8>> + use<'a>> {
     let options = SortOptions::parse(args, true).ok().filter(|options| !options.get.is_empty())?;
-    let chosen = sorted(keys, args.at(1), &options).ok()?.into_iter().map(Box::from).collect();
+    let chosen =
+        sorted(keys, args.at(1), &options).ok()?.into_iter().map(|element| Box::from(&*element)).collect();
     Some(names(options.get, chosen))
 }
 
@@ -158,7 +160,7 @@ fn sorted<'a>(
     keys: &'a Locked<'_>,
     key: &[u8],
     options: &SortOptions<'a>,
-) -> Result<Vec<&'a [u8]>, CommandError> {
+) -> Result<Vec<Element<'a>>, CommandError> {
     if let Some(option) = options.reaches_beyond(key).filter(|_| !keys.holds_everything()) {
         return Err(CommandError(
             format!("ERR {option} option of SORT denied in Cluster mode when keys formed by the pattern may be in different slots.").into(),
@@ -189,7 +191,8 @@ fn sorted<'a>(
         let chosen = choose(weighed, wanted, |(one, a), (other, b)| turned(one.cmp(other)).then(a.cmp(b)));
         return Ok(chosen.map(|(_, at)| all[at]).collect());
     }
-    let weighed = all.into_iter().map(|element| Some((weigh(element).map_or(Some(0.0), number)?, element)));
+    let weighed =
+        all.into_iter().map(|element| Some((weigh(element).as_deref().map_or(Some(0.0), number)?, element)));
     let chosen = choose(weighed.collect::<Option<_>>().ok_or(NO_NUMBER)?, wanted, |(one, a), (other, b)| {
         turned(one.partial_cmp(other).unwrap_or(Ordering::Equal).then_with(|| a.cmp(b)))
     });
@@ -197,10 +200,10 @@ fn sorted<'a>(
 }
 
 /// The elements at some positions of a value's own order.
-fn elements(value: &Value, positions: Range<usize>) -> Result<Vec<&[u8]>, CommandError> {
+fn elements(value: &Value, positions: Range<usize>) -> Result<Vec<Element<'_>>, CommandError> {
     match value {
         Value::List(list) => Ok(list.range(positions).collect()),
-        Value::Set(set) => Ok(positions.filter_map(|position| set.at(position)).collect()),
+        Value::Set(set) => Ok(set.iter_from(positions.start).take(positions.len()).collect()),
         Value::SortedSet(set) => Ok(set.range(positions).map(|(member, _)| member).collect()),
         _ => Err(CommandError::WRONG_TYPE),
     }

@@ -5,6 +5,7 @@ pub(crate) mod set_algebra;
 use slotcast_keyspace::event::{Class, Event};
 use slotcast_keyspace::locked::Locked;
 use slotcast_keyspace::types::collection::Collection;
+use slotcast_keyspace::types::element::Element;
 use slotcast_keyspace::types::set::Set;
 use slotcast_wire::args::Args;
 use slotcast_wire::reply::Reply;
@@ -90,7 +91,7 @@ fn smembers(keys: &Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome
     let start = reply.mark();
     reply.set(set.map_or(0, Set::len));
     for member in set.iter().flat_map(|set| set.iter()) {
-        reply.bulk(member);
+        reply.bulk(&member);
         check(reply, start)?;
     }
     Ok(())
@@ -114,7 +115,7 @@ fn spop(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome
     let draws: Vec<usize> = (0..popped).map(|gone| draw(keys, len - gone)).collect();
     keys.edit(args.at(1), |set: &mut Set| {
         for position in draws {
-            reply.bulk(set.at(position).unwrap_or_default());
+            reply.bulk(&set.at(position).unwrap_or_default());
             set.remove_at(position);
         }
         (true, ())
@@ -129,7 +130,7 @@ fn srandmember(keys: &Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outc
     let Some(count) = args.get(2) else {
         let set = keys.get::<Set>(args.at(1))?;
         match set.and_then(|set| set.at(draw(keys, set.len()))) {
-            Some(member) => reply.bulk(member),
+            Some(member) => reply.bulk(&member),
             None => reply.null(),
         }
         return Ok(());
@@ -141,7 +142,7 @@ fn srandmember(keys: &Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outc
         return Ok(());
     };
     let start = reply.mark();
-    let members: Box<dyn Iterator<Item = Option<&[u8]>>> = if count < 0 {
+    let members: Box<dyn Iterator<Item = Option<Element<'_>>>> = if count < 0 {
         let count = repeats(count)?;
         reply.array(count);
         Box::new((0..count).map(|_| set.at(draw(keys, set.len()))))
@@ -153,7 +154,7 @@ fn srandmember(keys: &Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outc
         Box::new(distinct(keys, set.len(), count as usize).into_iter().map(|position| set.at(position)))
     };
     for member in members.flatten() {
-        reply.bulk(member);
+        reply.bulk(&member);
         check(reply, start)?;
     }
     Ok(())
@@ -170,8 +171,9 @@ fn sscan(keys: &Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
     let positions = positions(cursor, set.len(), options.count);
     write_cursor(reply, positions.start as u64);
     let (mark, mut found) = (reply.mark(), 0);
-    for member in positions.filter_map(|position| set.at(position)).filter(|member| options.wants(member)) {
-        reply.bulk(member);
+    for member in set.iter_from(positions.start).take(positions.len()).filter(|member| options.wants(member))
+    {
+        reply.bulk(&member);
         found += 1;
     }
     reply.array_at(mark, found);

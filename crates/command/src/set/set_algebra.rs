@@ -5,6 +5,7 @@ use std::collections::HashSet;
 use slotcast_keyspace::event::Class;
 use slotcast_keyspace::locked::{Deadline, Locked};
 use slotcast_keyspace::types::collection::Collection;
+use slotcast_keyspace::types::element::Element;
 use slotcast_keyspace::types::set::Set;
 use slotcast_wire::args::Args;
 use slotcast_wire::reply::Reply;
@@ -107,7 +108,7 @@ fn sets<'k>(keys: &'k Locked<'_>, names: Args<'_>) -> Result<Vec<Option<&'k Set>
 }
 
 /// Members that all sets hold, in the order of the smallest.
-fn intersection<'k>(sets: &[Option<&'k Set>]) -> impl Iterator<Item = &'k [u8]> {
+fn intersection<'k>(sets: &[Option<&'k Set>]) -> impl Iterator<Item = Element<'k>> {
     let sets: Option<Vec<&Set>> = sets.iter().copied().collect();
     let mut sets = sets.unwrap_or_default();
     sets.sort_by_key(|set| set.len());
@@ -126,20 +127,20 @@ fn combined(keys: &Locked<'_>, names: Args<'_>, how: Combine) -> Result<Set, Com
     let sets = sets(keys, names)?;
     let mut result = Set::default();
     match how {
-        Combine::Inter => intersection(&sets).for_each(|member| _ = result.add(member)),
+        Combine::Inter => intersection(&sets).for_each(|member| _ = result.add(&member)),
         Combine::Union => {
-            sets.into_iter().flatten().flat_map(Set::iter).for_each(|member| _ = result.add(member));
+            sets.into_iter().flatten().flat_map(Set::iter).for_each(|member| _ = result.add(&member));
         }
         Combine::Diff => {
             let (first, others) = (sets.first().copied().flatten(), sets.get(1..).unwrap_or_default());
             let len = first.map_or(0, Set::len);
             let (pooled, large): (Vec<&Set>, Vec<_>) =
                 others.iter().flatten().partition(|set| is_pooled(set.len(), len, others.len()));
-            let pool: HashSet<&[u8]> = pooled.into_iter().flat_map(Set::iter).collect();
+            let pool: HashSet<Element<'_>> = pooled.into_iter().flat_map(Set::iter).collect();
             let elsewhere =
                 |member: &[u8]| pool.contains(member) || large.iter().any(|set| set.contains(member));
             let left = first.into_iter().flat_map(Set::iter).filter(|member| !elsewhere(member));
-            left.for_each(|member| _ = result.add(member));
+            left.for_each(|member| _ = result.add(&member));
         }
     }
     Ok(result)
@@ -150,7 +151,7 @@ fn show(keys: &Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>, how: Combine) 
     let start = reply.mark();
     reply.set(set.len());
     for member in set.iter() {
-        reply.bulk(member);
+        reply.bulk(&member);
         check(reply, start)?;
     }
     Ok(())

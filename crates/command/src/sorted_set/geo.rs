@@ -3,6 +3,7 @@
 use slotcast_keyspace::event::Class;
 use slotcast_keyspace::locked::{Deadline, Locked};
 use slotcast_keyspace::types::collection::Collection;
+use slotcast_keyspace::types::element::Element;
 use slotcast_keyspace::types::sorted_set::SortedSet;
 use slotcast_wire::args::Args;
 use slotcast_wire::number::parse_f64;
@@ -233,7 +234,7 @@ struct Query<'a> {
 
 /// A member in the area.
 struct Found<'k> {
-    member: &'k [u8],
+    member: Element<'k>,
     score: f64,
     position: Position,
     /// In metres.
@@ -351,7 +352,7 @@ impl<'a> Query<'a> {
         let area = Area { center, shape };
         let squares = area.scores();
         let entries = squares.iter().flat_map(|scores| {
-            let before = |edge: f64| set.count_while(|score, _| score < edge);
+            let before = |edge: f64| set.count_scores(|score| score < edge);
             set.range(before(scores.start)..before(scores.end))
         });
         let found = entries.filter_map(|(member, score)| {
@@ -380,7 +381,7 @@ impl<'a> Query<'a> {
             if extras > 0 {
                 reply.array(1 + extras);
             }
-            reply.bulk(member);
+            reply.bulk(&member);
             if self.with_distance {
                 write_distance(distance / unit, reply);
             }
@@ -398,7 +399,7 @@ impl<'a> Query<'a> {
     fn collect(&self, set: Option<&SortedSet>) -> SortedSet {
         let (mut results, unit) = (SortedSet::default(), self.unit());
         for Found { member, score, distance, .. } in self.find(set) {
-            results.set(member, if self.store_distances { distance / unit } else { score });
+            results.set(&member, if self.store_distances { distance / unit } else { score });
         }
         results
     }

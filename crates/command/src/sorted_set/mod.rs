@@ -9,8 +9,9 @@ pub(crate) mod sorted_set_algebra;
 pub(crate) mod sorted_set_range;
 
 use slotcast_keyspace::event::{Class, Event};
-use slotcast_keyspace::locked::Locked;
+use slotcast_keyspace::locked::{Locked, WrongType};
 use slotcast_keyspace::types::collection::Collection;
+use slotcast_keyspace::types::element::Element;
 use slotcast_keyspace::types::list::End;
 use slotcast_keyspace::types::sorted_set::SortedSet;
 use slotcast_wire::args::Args;
@@ -50,6 +51,21 @@ const SMALL: usize = 128;
 /// A score. -0 is 0.
 pub fn score(arg: &[u8]) -> Result<f64, CommandError> {
     parse_f64(arg).map(|score| score + 0.0).ok_or(CommandError::NOT_FLOAT)
+}
+
+/// Changes a sorted set, as [`Locked::edit`] does.
+fn edit<R>(
+    keys: &mut Locked<'_>,
+    key: &[u8],
+    change: impl FnOnce(&mut SortedSet) -> (bool, R),
+) -> Result<R, WrongType> {
+    let rules = keys.rules;
+    keys.edit(key, |set: &mut SortedSet| {
+        if rules < 5 && old_zscan::is_large(set) {
+            set.enlarge();
+        }
+        change(set)
+    })
 }
 
 /// ZADD's options.
@@ -149,7 +165,8 @@ pub fn add(
     entries: &[(f64, &[u8])],
     reply: &mut Reply<'_>,
 ) -> Outcome {
-    let (added, updated, last) = keys.edit(key, |set: &mut SortedSet| {
+    let rules = keys.rules;
+    let (added, updated, last) = edit(keys, key, |set: &mut SortedSet| {
         let (mut added, mut updated, mut last) = (0, 0, None);
         for &(given, member) in entries {
             let old = if options.needs_old_score() { set.score(member) } else { None };
@@ -158,6 +175,9 @@ pub fn add(
                 Err(error) => return (false, Err(error)),
             };
             if let Some(score) = last {
+                if rules < 5 {
+                    old_zscan::before_setting(set, member, score);
+                }
                 let old = set.set(member, score);
                 added += i64::from(old.is_none());
                 updated += i64::from(old.is_some_and(|old| old != score));
@@ -174,7 +194,7 @@ pub fn add(
 }
 
 fn zrem(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
-    let removed = keys.edit(args.at(1), |set: &mut SortedSet| {
+    let removed = edit(keys, args.at(1), |set: &mut SortedSet| {
         let removed = args.from(2).iter().filter(|member| set.remove(member).is_some()).count();
         (removed > 0, removed)
     })?;
@@ -253,10 +273,10 @@ pub fn pop(
 ) -> Result<Vec<(Vec<u8>, f64)>, CommandError> {
     let name = if end == End::Left { "zpopmin" } else { "zpopmax" };
     keys.events.call_changes(Some(Event::new(Class::SortedSet, name)));
-    Ok(keys.edit(key, |set: &mut SortedSet| {
+    Ok(edit(keys, key, |set: &mut SortedSet| {
         let len = set.len();
         let count = count.min(len);
-        let owned = |(member, score): (&[u8], f64)| (member.to_vec(), score);
+        let owned = |(member, score): (Element<'_>, f64)| (member.to_vec(), score);
         let popped: Vec<(Vec<u8>, f64)> = match end {
             End::Left => set.range(0..count).map(owned).collect(),
             End::Right => set.range(len - count..len).rev().map(owned).collect(),
@@ -315,7 +335,7 @@ pub fn zmpop(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Ou
 
 /// Writes entries with their scores if wanted: in RESP3 as pairs.
 pub fn write_entries<'k>(
-    entries: impl Iterator<Item = (&'k [u8], f64)>,
+    entries: impl Iterator<Item = (Element<'k>, f64)>,
     count: usize,
     with_scores: bool,
     reply: &mut Reply<'_>,
@@ -327,7 +347,7 @@ pub fn write_entries<'k>(
         if paired {
             reply.array(2);
         }
-        reply.bulk(member);
+        reply.bulk(&member);
         if with_scores {
             reply.double(score);
         }
@@ -392,11 +412,11 @@ fn zscan(keys: &Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
         }
     };
     let next = match set {
-        SortedSet::Large(_) if keys.rules < 5 => old_zscan::scan(set, cursor, options.count, show),
+        _ if keys.rules < 5 && old_zscan::is_large(set) => old_zscan::scan(set, cursor, options.count, show),
         // By its length, not its form: a set that has shrunk is small again on a replica that was restored from a snapshot.
         SortedSet::Large(ranking) if set.len() > SMALL => ranking.scan(cursor, options.count, show),
         _ => {
-            set.iter().for_each(|(member, score)| show(member, score));
+            set.iter().for_each(|(member, score)| show(&member, score));
             None
         }
     };

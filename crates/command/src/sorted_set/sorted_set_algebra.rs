@@ -5,6 +5,7 @@ use std::collections::{HashMap, HashSet};
 use slotcast_keyspace::event::Class;
 use slotcast_keyspace::locked::{Deadline, Locked};
 use slotcast_keyspace::types::collection::Collection;
+use slotcast_keyspace::types::element::Element;
 use slotcast_keyspace::types::set::Set;
 use slotcast_keyspace::types::sorted_set::SortedSet;
 use slotcast_keyspace::types::value::Typed;
@@ -69,7 +70,7 @@ impl<'k> Source<'k> {
         }
     }
 
-    fn entries(self) -> Box<dyn Iterator<Item = (&'k [u8], f64)> + 'k> {
+    fn entries(self) -> Box<dyn Iterator<Item = (Element<'k>, f64)> + 'k> {
         match self {
             Source::Nothing => Box::new(std::iter::empty()),
             Source::Set(set) => Box::new(set.iter().map(|member| (member, 1.0))),
@@ -179,7 +180,7 @@ impl<'k> Query<'k> {
         match how {
             Combine::Union => {
                 self.sources.sort_by_key(|(source, _)| source.len());
-                let mut scores: HashMap<&[u8], f64> = HashMap::new();
+                let mut scores: HashMap<Element<'_>, f64> = HashMap::new();
                 for (source, weight) in self.sources {
                     for (member, score) in source.entries() {
                         let score = number(self.aggregate.weighed(score, weight));
@@ -187,7 +188,7 @@ impl<'k> Query<'k> {
                         merged.and_modify(|old| *old = self.aggregate.of(*old, score)).or_insert(score);
                     }
                 }
-                scores.into_iter().for_each(|(member, score)| _ = result.set(member, score));
+                scores.into_iter().for_each(|(member, score)| _ = result.set(&member, score));
             }
             Combine::Inter => {
                 self.sources.sort_by_key(|(source, _)| source.len());
@@ -195,11 +196,11 @@ impl<'k> Query<'k> {
                 for (member, score) in smallest.entries() {
                     let first = number(self.aggregate.weighed(score, *weight));
                     let score = others.iter().try_fold(first, |sum, (other, weight)| {
-                        let score = self.aggregate.weighed(other.score(member)?, *weight);
+                        let score = self.aggregate.weighed(other.score(&member)?, *weight);
                         // Here Redis lets what is no number spoil the whole sum, and MIN and MAX pass over it.
                         Some(self.aggregate.of(sum, if self.rules >= 3 { score } else { number(score) }))
                     });
-                    score.map(|score| result.set(member, score));
+                    score.map(|score| result.set(&member, score));
                 }
             }
             Combine::Diff => {
@@ -207,13 +208,13 @@ impl<'k> Query<'k> {
                 let sources = others.iter().map(|(other, _)| *other);
                 let (pooled, large): (Vec<_>, Vec<_>) =
                     sources.partition(|other| is_pooled(other.len(), first.len(), others.len()));
-                let pool: HashSet<&[u8]> =
+                let pool: HashSet<Element<'_>> =
                     pooled.into_iter().flat_map(Source::entries).map(|(member, _)| member).collect();
                 let elsewhere = |member: &[u8]| {
                     pool.contains(member) || large.iter().any(|other| other.score(member).is_some())
                 };
                 let left = first.entries().filter(|(member, _)| !elsewhere(member));
-                left.for_each(|(member, score)| _ = result.set(member, score));
+                left.for_each(|(member, score)| _ = result.set(&member, score));
             }
         }
         result
@@ -270,7 +271,7 @@ fn zintercard(keys: &Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outco
     sources.sort_by_key(|(source, _)| source.len());
     let count = sources.split_first().map_or(0, |((smallest, _), others)| {
         let everywhere =
-            |(member, _): &(&[u8], f64)| others.iter().all(|(other, _)| other.score(member).is_some());
+            |(member, _): &(Element<'_>, f64)| others.iter().all(|(other, _)| other.score(member).is_some());
         smallest.entries().filter(everywhere).take(limit).count()
     });
     reply.integer(count as i64);

@@ -11,7 +11,7 @@ use slotcast_wire::reply::Reply;
 
 use crate::argument::{integer, is_word, positions};
 use crate::error::{CommandError, Outcome};
-use crate::sorted_set::{SMALL, write_entries};
+use crate::sorted_set::{SMALL, edit, write_entries};
 use crate::spec::{Command, Find, Flags, KeySpec, one_key};
 
 /// The rows of this file.
@@ -77,8 +77,8 @@ impl<'a> Bounds<'a> {
                 return if reversed { len - end..len - start } else { start..end };
             }
             Bounds::Scores((low, with_low), (high, with_high)) => (
-                set.count_while(|score, _| score < low || !with_low && score == low),
-                set.count_while(|score, _| score < high || with_high && score == high),
+                set.count_scores(|score| score < low || !with_low && score == low),
+                set.count_scores(|score| score < high || with_high && score == high),
             ),
             Bounds::Names(low, high) => {
                 (count_before(set, low, false, rules), count_before(set, high, true, rules))
@@ -100,14 +100,14 @@ fn count_before(set: &SortedSet, edge: Edge<'_>, upper: bool, rules: u16) -> usi
     let is_before = |member: &[u8]| member < name || included == upper && member == name;
     let score_at = |rank: usize| set.range(rank..rank + 1).next().map(|(_, score)| score);
     if score_at(0) == score_at(set.len().saturating_sub(1)) {
-        set.count_while(|_, member| is_before(member))
+        set.count_members(is_before)
     } else if set.len() <= SMALL || rules < 5 {
         set.iter().take_while(|(member, _)| is_before(member)).count()
     } else {
         let (mut low, mut high) = (0, set.len());
         while low < high {
             let middle = low.midpoint(high);
-            match set.range(middle..middle + 1).any(|(member, _)| is_before(member)) {
+            match set.range(middle..middle + 1).any(|(member, _)| is_before(&member)) {
                 true => low = middle + 1,
                 false => high = middle,
             }
@@ -251,7 +251,7 @@ fn zrangestore(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> 
     let query = Query::parse(args.from(3), Settled { stored: true, ..Settled::default() })?;
     let mut result = SortedSet::default();
     if let Some(set) = keys.get::<SortedSet>(args.at(2))? {
-        set.range(query.ranks(set, keys.rules)).for_each(|(member, score)| _ = result.set(member, score));
+        set.range(query.ranks(set, keys.rules)).for_each(|(member, score)| _ = result.set(&member, score));
     }
     reply.integer(result.len() as i64);
     keys.put(args.at(1), result, Deadline::Never);
@@ -276,7 +276,7 @@ fn zlexcount(keys: &Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcom
 fn remove(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>, by: By) -> Outcome {
     let bounds = Bounds::parse(by, args.at(2), args.at(3))?;
     let rules = keys.rules;
-    let removed = keys.edit(args.at(1), |set: &mut SortedSet| {
+    let removed = edit(keys, args.at(1), |set: &mut SortedSet| {
         let members: Vec<Vec<u8>> =
             set.range(bounds.ranks(set, false, rules)).map(|(member, _)| member.to_vec()).collect();
         members.iter().for_each(|member| _ = set.remove(member));

@@ -12,7 +12,8 @@ use slotcast_base::id::StreamId;
 use slotcast_keyspace::event::{Class, Event};
 use slotcast_keyspace::locked::Locked;
 use slotcast_keyspace::types::collection::Collection;
-use slotcast_keyspace::types::stream::{Entry, Keep, Marks, References, Stream};
+use slotcast_keyspace::types::stream::{Keep, Marks, References, Stream};
+use slotcast_keyspace::types::stream_block::Entry;
 use slotcast_wire::args::Args;
 use slotcast_wire::invalidation::LOG_PREFIX;
 use slotcast_wire::number::parse_i64;
@@ -151,7 +152,10 @@ pub fn write_entry(entry: Entry<'_>, reply: &mut Reply<'_>) {
     write_id(entry.id, reply);
     let fields = entry.fields();
     reply.array(fields.len() * 2);
-    fields.flat_map(|(name, value)| [name, value]).for_each(|string| reply.bulk(string));
+    for (name, value) in fields {
+        reply.bulk(name);
+        reply.bulk(&value);
+    }
 }
 
 /// Writes entries.

@@ -1,10 +1,12 @@
 //! XINFO: what is known about a stream, its groups and their consumers.
 
+use slotcast_base::codec::short_len;
 use slotcast_base::id::StreamId;
 use slotcast_keyspace::locked::Locked;
 use slotcast_keyspace::types::collection::Collection;
 use slotcast_keyspace::types::consumer_group::Group;
-use slotcast_keyspace::types::stream::{Entry, Marks, Stream};
+use slotcast_keyspace::types::stream::{Marks, Stream};
+use slotcast_keyspace::types::stream_block::Entry;
 use slotcast_wire::args::Args;
 use slotcast_wire::reply::Reply;
 
@@ -70,6 +72,29 @@ fn write_time(name: &str, millis: Option<u64>, reply: &mut Reply<'_>) {
     reply.integer(millis.map_or(-1, |millis| millis as i64));
 }
 
+/// Bytes of a block in [`logged_blocks`].
+const LOGGED_BLOCK_BYTES: usize = 2048;
+
+/// The blocks of a stream as scripts see them in log entries before version 5, whatever today's layout is. There a block has its
+/// entries' ids and values as text, and their names unless those are the first entry's.
+fn logged_blocks(stream: &Stream) -> u64 {
+    let framed = |len: usize| short_len(len as u64) + len;
+    let mut blocks = 0;
+    let mut block: Option<(Entry<'_>, usize)> = None;
+    for entry in stream.range(StreamId::MIN, StreamId::MAX) {
+        let values: usize = entry.fields().map(|(_, value)| value.len()).sum();
+        let open = block.filter(|(_, bytes)| bytes + values <= LOGGED_BLOCK_BYTES);
+        blocks += u64::from(open.is_none());
+        let (first, bytes) = open.unwrap_or((entry, 0));
+        let is_alike = entry.fields().map(|(name, _)| name).eq(first.fields().map(|(name, _)| name));
+        let name_bytes = |name: &[u8]| if is_alike { 0 } else { framed(name.len()) };
+        let fields = entry.fields().map(|(name, value)| name_bytes(name) + framed(value.len())).sum();
+        let head = [entry.id.ms - first.id.ms, entry.id.seq, 2 * entry.fields().len() as u64];
+        block = Some((first, bytes + head.into_iter().map(short_len).sum::<usize>() + framed(fields)));
+    }
+    blocks
+}
+
 /// XINFO STREAM key [FULL [COUNT n]]
 fn stream(keys: &Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
     let count = match args.len() {
@@ -85,8 +110,9 @@ fn stream(keys: &Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
     let marks = stream.marks();
     reply.map(if count.is_some() { 9 } else { 10 });
     write_number("length", stream.len() as u64, reply);
-    write_number("radix-tree-keys", stream.blocks() as u64, reply);
-    write_number("radix-tree-nodes", stream.blocks() as u64 + 1, reply);
+    let blocks = if keys.rules < 5 { logged_blocks(stream) } else { stream.blocks() as u64 };
+    write_number("radix-tree-keys", blocks, reply);
+    write_number("radix-tree-nodes", blocks + 1, reply);
     write_named_id("last-generated-id", marks.last, reply);
     write_named_id("max-deleted-entry-id", marks.deleted, reply);
     write_number("entries-added", marks.added, reply);

@@ -1,5 +1,7 @@
 //! The lengths of a row of blocks, to get from a block to the rank of its first entry and back.
 
+use crate::memory::loose::{IsLoose, relocate_vec};
+
 /// Blocks whose lengths are kept as a sum too.
 const STRIDE: usize = 128;
 
@@ -25,6 +27,12 @@ impl Counts {
     /// Bytes on the heap.
     pub fn memory(&self) -> usize {
         self.counts.capacity() + self.sums.capacity() * size_of::<u32>()
+    }
+
+    /// Moves those of its allocations that are loose.
+    pub fn relocate(&mut self, is_loose: &mut IsLoose<'_>) {
+        relocate_vec(&mut self.counts, is_loose);
+        relocate_vec(&mut self.sums, is_loose);
     }
 
     /// Changes the length of a block.

@@ -9,6 +9,9 @@ use std::sync::{Arc, LazyLock};
 
 use hashbrown::HashTable;
 
+use crate::containers::allocation::{granted, granted_to, granted_to_arc, relocate_arc, step};
+use crate::memory::loose::{IsLoose, relocate_vec};
+
 /// Entries of a part before it splits: what a table of 512 buckets takes.
 const FULL: usize = 448;
 /// The lowest of the hash's bits that serve as a position: hashbrown uses those at both ends.
@@ -16,6 +19,8 @@ const FIRST_BIT: u32 = 24;
 /// Entries for each place of the directory, at least, before it doubles. So a part whose positions were crafted to be alike
 /// just grows.
 const ENTRIES_A_PLACE: usize = 32;
+/// Buckets for each entry beyond which a part's table shrinks.
+const SPARSE_TABLE: usize = 5;
 
 /// Where an entry belongs.
 #[derive(Clone, Copy, Debug)]
@@ -30,7 +35,12 @@ impl Spot {
     /// Of a member, in an index whose order does not matter.
     #[inline]
     pub fn of(member: &[u8]) -> Self {
-        let hash = hash(member);
+        Spot::of_hash(hash(member))
+    }
+
+    /// The same by the member's [`hash`].
+    #[inline]
+    pub fn of_hash(hash: u64) -> Self {
         Spot { position: (hash >> FIRST_BIT) as u32, hash }
     }
 }
@@ -60,6 +70,10 @@ struct Part<T> {
     /// How many of the bits its entries share.
     depth: u32,
     table: Arc<HashTable<T>>,
+}
+
+fn memory_of<T>(table: &HashTable<T>) -> usize {
+    granted(table.allocation_size())
 }
 
 impl<T> Default for Index<T> {
@@ -117,6 +131,17 @@ impl<T: Clone> Index<T> {
         Some(removed)
     }
 
+    /// Gives memory back after a removal at a spot; `spot_of` tells the spot of others.
+    pub fn trim(&mut self, spot: Spot, spot_of: impl Fn(&T) -> Spot) {
+        let table = self.table_mut(self.part(spot.position));
+        if table.len() < table.num_buckets() / SPARSE_TABLE {
+            let before = memory_of(table);
+            table.shrink_to(table.len() + table.len() / 2, |entry| spot_of(entry).hash);
+            let after = memory_of(table);
+            self.memory = self.memory - before + after;
+        }
+    }
+
     /// Puts an entry in that is not there yet; `spot_of` tells the spot of others.
     pub fn insert(&mut self, spot: Spot, entry: T, spot_of: impl Fn(&T) -> Spot) {
         let mut part = self.part(spot.position);
@@ -125,9 +150,9 @@ impl<T: Clone> Index<T> {
             part = self.part(spot.position);
         }
         let table = self.table_mut(part);
-        let before = table.allocation_size();
+        let before = memory_of(table);
         table.insert_unique(spot.hash, entry, |entry| spot_of(entry).hash);
-        self.memory += table.allocation_size() - before;
+        self.memory += memory_of(table) - before;
         self.len += 1;
     }
 
@@ -146,7 +171,7 @@ impl<T: Clone> Index<T> {
             self.depth = depth;
         }
         let full = std::mem::take(self.table_mut(part));
-        self.memory -= full.allocation_size();
+        self.memory -= memory_of(&full);
         let spotted = full.into_iter().map(|entry| (spot_of(&entry), entry));
         let (low, high): (Vec<_>, _) =
             spotted.partition(|(spot, _)| spot.position >> (u32::BITS - depth) & 1 == 0);
@@ -155,7 +180,7 @@ impl<T: Clone> Index<T> {
             for (spot, entry) in entries {
                 table.insert_unique(spot.hash, entry, |entry| spot_of(entry).hash);
             }
-            self.memory += table.allocation_size();
+            self.memory += memory_of(&table);
             Part { depth, table: Arc::new(table) }
         });
         let half = 1 << (self.depth - depth);
@@ -179,9 +204,26 @@ impl<T: Clone> Index<T> {
 
     /// Bytes on the heap.
     pub fn memory(&self) -> usize {
-        self.memory
-            + self.directory.capacity() * size_of::<u32>()
-            + self.parts.capacity() * size_of::<Part<T>>()
+        let parts = granted_to(&self.parts) + self.parts.len() * granted_to_arc::<HashTable<T>>();
+        self.memory + granted_to(&self.directory) + parts
+    }
+
+    /// One step of [`Collection::relocate`](crate::types::collection::Collection::relocate).
+    pub fn relocate(&mut self, from: usize, is_loose: &mut IsLoose<'_>) -> Option<usize> {
+        if from == 0 {
+            relocate_vec(&mut self.directory, is_loose);
+            relocate_vec(&mut self.parts, is_loose);
+        }
+        let (parts, next) = step(from, self.parts.len());
+        for part in &mut self.parts[parts] {
+            // A table that has outgrown a part has pages of its own.
+            if let Some(table) = relocate_arc(&mut part.table, is_loose).filter(|table| table.len() <= FULL)
+                && table.iter().next().is_some_and(|entry| is_loose(std::ptr::from_ref(entry).cast()))
+            {
+                *table = table.clone();
+            }
+        }
+        next
     }
 }
 

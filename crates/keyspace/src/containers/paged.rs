@@ -4,6 +4,9 @@ use std::borrow::Borrow;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use crate::containers::allocation::relocate_arc;
+use crate::memory::loose::{IsLoose, relocate_vec};
+
 /// Entries of a page.
 const PAGE: usize = 64;
 
@@ -140,6 +143,22 @@ impl<K: Ord + Clone, V: Clone> Paged<K, V> {
     pub fn last_mut(&mut self) -> Option<(&K, &mut V)> {
         let (key, value) = Arc::make_mut(self.pages.back_mut()?).last_mut()?;
         Some((key, value))
+    }
+
+    /// Moves a page if it is loose, and has `relocate` move what its values own; the next page, if there is one.
+    pub fn relocate(
+        &mut self,
+        page: usize,
+        is_loose: &mut IsLoose<'_>,
+        relocate: impl Fn(&mut V, &mut IsLoose<'_>),
+    ) -> Option<usize> {
+        if let Some(entries) = relocate_arc(self.pages.get_mut(page)?, is_loose) {
+            relocate_vec(entries, is_loose);
+            for (_, value) in entries {
+                relocate(value, is_loose);
+            }
+        }
+        Some(page + 1).filter(|next| *next < self.pages.len())
     }
 
     /// All values, to change them.

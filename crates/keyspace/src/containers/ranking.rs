@@ -4,24 +4,23 @@
 //! a member's hashes to the number of its block, so each member is kept once. The index is in the order of `scan_order`, which
 //! lets ZSCAN go on from any position.
 
-use std::cmp::Ordering;
 use std::ops::Range;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
+use crate::containers::allocation::{granted_to, granted_to_arc, relocate_arc, step};
+use crate::containers::cell::Cell;
 use crate::containers::counts::Counts;
 use crate::containers::index::{Index, Spot, hash};
-use crate::containers::text::Text;
+use crate::containers::packed::{Packed, SHORT};
+use crate::containers::scored::{self, EACH, Scored};
+use crate::memory::loose::{IsLoose, relocate_vec};
 use crate::scan_order::{POSITION_BITS, page, position_of};
 
-/// Entries of a block: four kilobytes.
-const BLOCK: usize = 126;
+/// Entries of a block, and the bytes from which on it takes no further one.
+const BLOCK: usize = 128;
+const BLOCK_BYTES: usize = 4096;
 /// The low bits of a position, which the index does not keep.
 const DROPPED_BITS: u32 = POSITION_BITS - u32::BITS;
-
-/// How entries are ordered: by score, then by member. -0 is 0; a score is never NaN.
-pub fn compare((score, member): (f64, &[u8]), (other, than): (f64, &[u8])) -> Ordering {
-    score.partial_cmp(&other).unwrap_or(Ordering::Equal).then_with(|| member.cmp(than))
-}
 
 /// Members with scores.
 #[derive(Clone, Debug, Default)]
@@ -36,56 +35,41 @@ pub struct Ranking {
     unused: Vec<u32>,
     index: Index<Indexed>,
     len: usize,
-    /// Of the members.
+    /// Of the blocks' entries.
     heap: usize,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
+#[repr(C)]
 struct Block {
-    entries: Vec<Ranked>,
+    /// The score of its first entry, so that a search by score reads the entries of one block only.
+    lowest: f64,
+    entries: Packed,
     /// A byte of each entry's hash, so that a search by name reads few entries.
     tags: [u8; BLOCK],
 }
 
-/// A block is copied in order to be changed, so the copy has all its room.
-impl Clone for Block {
-    fn clone(&self) -> Self {
-        let mut entries = Vec::with_capacity(BLOCK);
-        entries.extend_from_slice(&self.entries);
-        Block { entries, tags: self.tags }
+/// What all unused blocks share.
+static EMPTY: LazyLock<Arc<Block>> = LazyLock::new(Arc::default);
+
+impl Default for Block {
+    fn default() -> Self {
+        Block { lowest: 0.0, entries: Packed::default(), tags: [0; BLOCK] }
     }
 }
 
 impl Block {
-    fn with_capacity(capacity: usize) -> Arc<Self> {
-        Arc::new(Block { entries: Vec::with_capacity(capacity), tags: [0; BLOCK] })
+    fn len(&self) -> usize {
+        scored::len(&self.entries)
     }
 
-    fn tagged(&self, tag: u8) -> impl Iterator<Item = &Ranked> {
-        self.tags.iter().zip(&self.entries).filter(move |(other, _)| **other == tag).map(|(_, entry)| entry)
+    /// How full it is, in entries or in bytes; it is full at [`BLOCK_BYTES`].
+    fn fill(&self) -> usize {
+        self.entries.size().max(self.len() * (BLOCK_BYTES / BLOCK))
     }
 
-    fn insert(&mut self, at: usize, tag: u8, entry: Ranked) {
-        self.tags.copy_within(at..self.entries.len(), at + 1);
-        self.tags[at] = tag;
-        self.entries.insert(at, entry);
-    }
-
-    fn remove(&mut self, at: usize) -> Ranked {
-        self.tags.copy_within(at + 1..self.entries.len(), at);
-        self.entries.remove(at)
-    }
-}
-
-#[derive(Clone, Debug)]
-struct Ranked {
-    score: f64,
-    member: Text,
-}
-
-impl Ranked {
-    fn entry(&self) -> (&[u8], f64) {
-        (self.member.bytes(), self.score)
+    fn tagged(&self, tag: u8) -> impl Iterator<Item = Scored<'_>> {
+        memchr::memchr_iter(tag, &self.tags[..self.len()]).map(|at| scored::at(&self.entries, at))
     }
 }
 
@@ -122,64 +106,79 @@ impl Ranking {
         self.len
     }
 
-    /// Whether there is none.
-    pub fn is_empty(&self) -> bool {
-        self.len == 0
-    }
-
     /// Bytes on the heap.
     pub fn memory(&self) -> usize {
-        let blocks = self.order.len() * BLOCK * size_of::<Ranked>() + self.blocks.len() * size_of::<Block>();
-        let numbers = (self.order.capacity() + self.unused.capacity()) * size_of::<u32>();
-        let lists = self.blocks.capacity() * size_of::<Arc<Block>>() + numbers + self.counts.memory();
+        let blocks = granted_to(&self.blocks) + self.order.len() * granted_to_arc::<Block>();
+        let lists = granted_to(&self.order) + granted_to(&self.unused) + self.counts.memory();
         blocks + lists + self.index.memory() + self.heap
     }
 
-    /// The entries of the nth block in order; none behind the last.
-    fn entries(&self, block: usize) -> &[Ranked] {
-        self.order.get(block).map_or(&[], |number| &self.blocks[*number as usize].entries)
+    /// The nth block in order.
+    fn block(&self, block: usize) -> Option<&Block> {
+        self.order.get(block).map(|number| &*self.blocks[*number as usize])
     }
 
-    fn block_mut(&mut self, block: usize) -> &mut Block {
-        Arc::make_mut(&mut self.blocks[self.order[block] as usize])
+    /// Changes the nth block in order, and counts what that changes.
+    fn change<R>(&mut self, nth: usize, change: impl FnOnce(&mut Block) -> R) -> R {
+        let block = &mut self.blocks[self.order[nth] as usize];
+        self.len -= block.len();
+        self.heap -= block.entries.memory();
+        let block = Arc::make_mut(block);
+        let result = change(block);
+        block.lowest = scored::at(&block.entries, 0).score;
+        self.len += block.len();
+        self.heap += block.entries.memory();
+        self.counts.set(nth, block.len());
+        result
     }
 
-    /// The first place (block and position in it) whose entry `before` denies; it must be true for a beginning of the order.
-    fn seek(&self, before: impl Fn(f64, &[u8]) -> bool) -> (usize, usize) {
-        let before = |entry: &Ranked| before(entry.score, entry.member.bytes());
-        let begins_before = |number: &u32| self.blocks[*number as usize].entries.first().is_some_and(before);
+    /// The place (block and position in it) behind the last entry that `before` admits; it must be true for a beginning of the
+    /// order. `by_score` gives the same answer where the score alone decides.
+    fn seek(
+        &self,
+        by_score: impl Fn(f64) -> Option<bool>,
+        before: impl Fn(Scored<'_>) -> bool,
+    ) -> (usize, usize) {
+        let begins_before = |number: &u32| {
+            let block = &self.blocks[*number as usize];
+            by_score(block.lowest).unwrap_or_else(|| before(scored::at(&block.entries, 0)))
+        };
         let block = self.order.partition_point(begins_before).saturating_sub(1);
-        let entries = self.entries(block);
-        let at = entries.partition_point(before);
-        if at == entries.len() && block + 1 < self.order.len() { (block + 1, 0) } else { (block, at) }
+        (block, self.block(block).map_or(0, |block| scored::count_while(&block.entries, &before)))
     }
 
+    /// The place behind the last entry that comes before this one.
     fn place(&self, member: &[u8], score: f64) -> (usize, usize) {
-        self.seek(|other, than| compare((other, than), (score, member)).is_lt())
+        self.seek(|other| (other != score).then_some(other < score), |other| other.is_before(member, score))
     }
 
     /// A member's score.
     pub fn score(&self, member: &[u8]) -> Option<f64> {
         let wanted = Indexed::new(member, 0);
+        let cell = Cell::of(member);
         let alike = self.index.candidates(wanted.spot()).filter(|indexed| indexed.hash == wanted.hash);
         let mut entries = alike.flat_map(|indexed| self.blocks[indexed.block as usize].tagged(wanted.tag()));
-        entries.find(|entry| entry.member.bytes() == member).map(|entry| entry.score)
+        entries.find(|entry| entry.member == cell).map(|entry| entry.score)
     }
 
-    /// How many entries come before the first that `before` denies; it must be true for a beginning of the order.
-    pub fn count_while(&self, before: impl Fn(f64, &[u8]) -> bool) -> usize {
-        let (block, at) = self.seek(before);
+    /// How many entries come before the first that `before` denies. See [`Ranking::seek`].
+    pub fn count_while(
+        &self,
+        by_score: impl Fn(f64) -> Option<bool>,
+        before: impl Fn(Scored<'_>) -> bool,
+    ) -> usize {
+        let (block, at) = self.seek(by_score, before);
         self.counts.before(block) + at
     }
 
     /// The entries at some ranks.
-    pub fn range(&self, ranks: Range<usize>) -> impl DoubleEndedIterator<Item = (&[u8], f64)> {
+    pub fn range(&self, ranks: Range<usize>) -> impl DoubleEndedIterator<Item = Scored<'_>> {
         let ((first, from), (last, to)) = (self.counts.locate(ranks.start), self.counts.locate(ranks.end));
-        (first..=last).flat_map(move |block| {
-            let entries = self.entries(block);
-            let from = if block == first { from } else { 0 };
-            let to = if block == last { to } else { entries.len() };
-            entries[from.min(to)..to].iter().map(Ranked::entry)
+        let blocks = (first..=last).filter_map(|nth| Some((nth, self.block(nth)?)));
+        blocks.flat_map(move |(nth, block)| {
+            let from = if nth == first { from } else { 0 };
+            let to = if nth == last { to } else { block.len() };
+            scored::range(&block.entries, from.min(to)..to)
         })
     }
 
@@ -194,7 +193,7 @@ impl Ranking {
             end
         });
         let entries = found.into_iter().flat_map(|(position, indexed)| {
-            let tagged = self.blocks[indexed.block as usize].tagged(indexed.tag()).map(Ranked::entry);
+            let tagged = self.blocks[indexed.block as usize].tagged(indexed.tag()).map(Scored::entry);
             tagged
                 .filter(move |(member, _)| short_position(member) == position)
                 .map(move |entry| (position, entry))
@@ -202,7 +201,7 @@ impl Ranking {
         let mut entries: Vec<_> = entries.collect();
         entries.sort_unstable_by_key(|(position, (member, _))| (*position, *member));
         entries.dedup_by_key(|(_, (member, _))| *member);
-        entries.into_iter().for_each(|(_, (member, score))| visit(member, score));
+        entries.into_iter().for_each(|(_, (member, score))| visit(&member, score));
         next.map(|next| u64::from(next) << DROPPED_BITS)
     }
 
@@ -212,54 +211,60 @@ impl Ranking {
         if self.order.is_empty() {
             self.open_block(0);
         }
-        if self.entries(block).len() == BLOCK {
+        if let Some(len) = self.block(block).filter(|block| block.fill() >= BLOCK_BYTES).map(Block::len) {
             // Where entries come in order, blocks stay full.
-            let kept = if at == BLOCK { BLOCK } else { BLOCK / 2 };
+            let kept = if at == len && block + 1 == self.order.len() { len } else { len / 2 };
             self.open_block(block + 1);
             self.hand_on(block, kept);
             if at >= kept {
                 (block, at) = (block + 1, at - kept);
             }
         }
-        let (indexed, text) = (Indexed::new(member, self.order[block]), Text::from(member));
-        self.heap += text.memory();
-        self.block_mut(block).insert(at, indexed.tag(), Ranked { score, member: text });
-        self.counts.set(block, self.entries(block).len());
-        self.len += 1;
+        let indexed = Indexed::new(member, self.order[block]);
+        self.change(block, |block| {
+            let len = block.len();
+            block.tags.copy_within(at..len, at + 1);
+            block.tags[at] = indexed.tag();
+            scored::insert(&mut block.entries, at, Scored { member: Cell::of(member), score }, SHORT);
+        });
         self.index.insert(indexed.spot(), indexed, Indexed::spot);
     }
 
-    /// Takes a member out that has this score.
+    /// Takes a member out, which must be there with this score.
     pub fn remove(&mut self, member: &[u8], score: f64) {
-        let (block, at) = self.place(member, score);
-        if self.entries(block).get(at).is_none_or(|found| found.member.bytes() != member) {
-            return;
+        let (mut block, mut at) = self.place(member, score);
+        if self.block(block).is_some_and(|block| at == block.len()) {
+            (block, at) = (block + 1, 0);
         }
         let indexed = Indexed::new(member, self.order[block]);
         self.index.remove(indexed.spot(), |other| *other == indexed);
-        let removed = self.block_mut(block).remove(at);
-        self.heap -= removed.member.memory();
-        self.len -= 1;
-        let (left, next) = (self.entries(block).len(), self.entries(block + 1).len());
-        self.counts.set(block, left);
-        if left == 0 || left < BLOCK / 4 && next > 0 && left + next < BLOCK * 3 / 4 {
+        self.index.trim(indexed.spot(), Indexed::spot);
+        let left = self.change(block, |block| {
+            let len = block.len();
+            block.tags.copy_within(at + 1..len, at);
+            scored::remove(&mut block.entries, at);
+            block.fill()
+        });
+        let fits = |next: &Block| left + next.fill() < BLOCK_BYTES * 3 / 4;
+        if left == 0 || left < BLOCK_BYTES / 4 && self.block(block + 1).is_some_and(fits) {
             self.hand_on(block, 0);
             self.close_block(block);
         }
-        // A scan would have to cross the empty parts.
-        if self.index.is_sparse() {
+        // A scan would have to cross the index's empty parts.
+        if self.index.is_sparse() || self.len == 0 {
             let sparse = std::mem::take(self);
-            sparse.range(0..sparse.len).for_each(|(member, score)| self.insert(member, score));
+            for entry in sparse.range(0..sparse.len) {
+                self.insert(&entry.member.element(), entry.score);
+            }
         }
     }
 
     /// Puts an empty block before another.
     fn open_block(&mut self, block: usize) {
-        let number = self.unused.pop().unwrap_or(self.blocks.len() as u32);
-        match self.blocks.get_mut(number as usize) {
-            Some(unused) => *unused = Block::with_capacity(BLOCK),
-            None => self.blocks.push(Block::with_capacity(BLOCK)),
-        }
+        let number = self.unused.pop().unwrap_or_else(|| {
+            self.blocks.push(Arc::clone(&EMPTY));
+            self.blocks.len() as u32 - 1
+        });
         self.order.insert(block, number);
         self.counts.insert(block);
     }
@@ -267,30 +272,49 @@ impl Ranking {
     /// Takes an empty block out.
     fn close_block(&mut self, block: usize) {
         let number = self.order.remove(block);
-        self.counts.remove(block);
-        self.blocks[number as usize] = Block::with_capacity(0);
+        self.heap -=
+            std::mem::replace(&mut self.blocks[number as usize], Arc::clone(&EMPTY)).entries.memory();
         self.unused.push(number);
+        self.counts.remove(block);
     }
 
     /// Moves the entries of a block, from the one at `first` on, to the front of the next block.
     fn hand_on(&mut self, block: usize, first: usize) {
-        if first == self.entries(block).len() {
+        if self.block(block).is_none_or(|block| first == block.len()) {
             return;
         }
-        let source = self.block_mut(block);
-        let (moved, tags): (Vec<_>, _) = (source.entries.drain(first..).collect(), source.tags);
-        for entry in &moved {
-            let old = Indexed::new(entry.member.bytes(), self.order[block]);
+        let (moved, tags) =
+            self.change(block, |source| (source.entries.split_off(first * EACH), source.tags));
+        let count = scored::len(&moved);
+        for entry in scored::range(&moved, 0..count) {
+            let old = Indexed::new(&entry.member.element(), self.order[block]);
             if let Some(indexed) = self.index.find_mut(old.spot(), |other| *other == old) {
                 indexed.block = self.order[block + 1];
             }
         }
-        let target = self.block_mut(block + 1);
-        target.tags.copy_within(..target.entries.len(), moved.len());
-        target.tags[..moved.len()].copy_from_slice(&tags[first..first + moved.len()]);
-        target.entries.splice(..0, moved);
-        self.counts.set(block, first);
-        self.counts.set(block + 1, self.entries(block + 1).len());
+        self.change(block + 1, |target| {
+            let len = target.len();
+            target.tags.copy_within(..len, count);
+            target.tags[..count].copy_from_slice(&tags[first..first + count]);
+            target.entries.splice_from(0..0, &moved.iter());
+        });
+    }
+
+    /// One step of [`Collection::relocate`](crate::types::collection::Collection::relocate).
+    pub fn relocate(&mut self, from: usize, is_loose: &mut IsLoose<'_>) -> Option<usize> {
+        if from == 0 {
+            relocate_vec(&mut self.blocks, is_loose);
+            relocate_vec(&mut self.order, is_loose);
+            relocate_vec(&mut self.unused, is_loose);
+            self.counts.relocate(is_loose);
+        }
+        let (blocks, next) = step(from, self.blocks.len());
+        for block in &mut self.blocks[blocks] {
+            if let Some(block) = relocate_arc(block, is_loose) {
+                block.entries.relocate(is_loose);
+            }
+        }
+        self.index.relocate(from, is_loose).or(next)
     }
 }
 

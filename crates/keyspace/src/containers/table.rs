@@ -1,148 +1,153 @@
-//! Entries found by their key or by their position: large sets and hashes.
+//! Rows of `EACH` cells, found by their first cell or by their position: large sets and hashes.
 //!
-//! The order is that of insertion, but that a removal moves the last entry into the gap. It is part of the state, equal
-//! on every replica, and small collections (`packed`) keep it by the same rule. Entries stand in pages, so that none is
-//! moved when the table grows.
+//! The order is that of insertion, but that a removal moves the last row into the gap. It is part of the state, equal on every
+//! replica, and small collections keep it by the same rule. Rows stand in pages, so that none is moved when the table grows.
 
 use std::sync::Arc;
 
-use crate::containers::index::{Index, Spot};
-use crate::containers::text::Text;
+use crate::containers::allocation::{granted_to, granted_to_arc, make_room, relocate_arc, step, trim};
+use crate::containers::cell::Cell;
+use crate::containers::index::Index;
+use crate::containers::packed::{Cells, Packed, SHORT};
+use crate::memory::loose::{IsLoose, relocate_vec};
 
-/// An entry of a table.
-pub trait Entry: Clone {
-    /// What it is found by.
-    fn key(&self) -> &[u8];
-    /// Bytes on the heap.
-    fn memory(&self) -> usize;
-}
-
-impl Entry for Text {
-    fn key(&self) -> &[u8] {
-        self.bytes()
-    }
-
-    fn memory(&self) -> usize {
-        Text::memory(self)
-    }
-}
-
-impl Entry for (Text, Text) {
-    fn key(&self) -> &[u8] {
-        self.0.bytes()
-    }
-
-    fn memory(&self) -> usize {
-        self.0.memory() + self.1.memory()
-    }
-}
+/// Rows of a page. More would save a byte or two for each, and make every access add up more heads.
+const PAGE: usize = 32;
+/// Rows whose index is made anew at once when most of its parts are empty: a fraction of a millisecond.
+const MAX_REINDEXED: usize = 2048;
 
 /// See the module's documentation.
-#[derive(Clone, Debug)]
-pub struct Table<T> {
-    pages: Vec<Arc<Vec<T>>>,
+#[derive(Clone, Debug, Default)]
+pub struct Table<const EACH: usize> {
+    pages: Vec<Arc<Packed>>,
     len: usize,
     /// Positions by key.
     index: Index<u32>,
-    /// Of the entries.
+    /// Of the pages' cells.
     heap: usize,
 }
 
-impl<T> Default for Table<T> {
-    fn default() -> Self {
-        Self { pages: Vec::new(), len: 0, index: Index::default(), heap: 0 }
-    }
+/// The cells of a page from a row on.
+#[inline]
+fn cells_at<const EACH: usize>(pages: &[Arc<Packed>], position: usize) -> Cells<'_> {
+    pages[position / PAGE].iter_from(position % PAGE * EACH)
 }
 
-impl<T: Entry> Table<T> {
-    /// Entries of a page: four kilobytes.
-    const PAGE: usize = 4096 / size_of::<T>();
+#[inline]
+fn key_at<const EACH: usize>(pages: &[Arc<Packed>], position: u32) -> Cell<'_> {
+    cells_at::<EACH>(pages, position as usize).next().unwrap_or_default()
+}
 
-    /// Number of entries.
+impl<const EACH: usize> Table<EACH> {
+    /// Number of rows.
     pub fn len(&self) -> usize {
         self.len
     }
 
-    /// Whether there is none.
-    pub fn is_empty(&self) -> bool {
-        self.len == 0
-    }
-
     /// Bytes on the heap.
     pub fn memory(&self) -> usize {
-        let pages = self.pages.len() * Self::PAGE * size_of::<T>();
-        pages + self.pages.capacity() * size_of::<Vec<T>>() + self.index.memory() + self.heap
+        let pages = granted_to(&self.pages) + self.pages.len() * granted_to_arc::<Packed>();
+        pages + self.heap + self.index.memory()
     }
 
-    /// The entry at a position, which must be there.
+    /// The row at a position, which must be there.
     #[inline]
-    fn at(&self, position: u32) -> &T {
-        &self.pages[position as usize / Self::PAGE][position as usize % Self::PAGE]
+    pub fn row(&self, position: usize) -> [Cell<'_>; EACH] {
+        cells_at::<EACH>(&self.pages, position).row()
     }
 
-    /// The page of a position, to change it.
-    fn page_mut(&mut self, position: usize) -> &mut Vec<T> {
-        Arc::make_mut(&mut self.pages[position / Self::PAGE])
+    /// Its first cell.
+    #[inline]
+    pub fn key(&self, position: u32) -> Cell<'_> {
+        key_at::<EACH>(&self.pages, position)
     }
 
-    /// The entry at a position.
-    pub fn get(&self, position: usize) -> Option<&T> {
-        self.pages.get(position / Self::PAGE)?.get(position % Self::PAGE)
+    /// The rows from a position on.
+    pub fn iter_from(&self, position: usize) -> impl Iterator<Item = [Cell<'_>; EACH]> + Clone {
+        let pages = self.pages.get(position / PAGE..).unwrap_or_default().iter().enumerate();
+        pages.flat_map(move |(nth, page)| {
+            page.iter_from(if nth == 0 { position % PAGE * EACH } else { 0 }).rows()
+        })
     }
 
-    /// The entries in order.
-    pub fn iter(&self) -> impl Iterator<Item = &T> + Clone {
-        self.pages.iter().flat_map(|page| page.iter())
+    /// The position of the row with a key, and that row.
+    #[inline]
+    pub fn find(&self, key: Cell<'_>) -> Option<(usize, [Cell<'_>; EACH])> {
+        let positions = self.index.candidates(key.spot()).map(|position| *position as usize);
+        positions.map(|position| (position, self.row(position))).find(|(_, row)| row[0] == key)
     }
 
-    /// Where the entry with a key is.
-    pub fn find(&self, key: &[u8]) -> Option<usize> {
-        let is_it = |position: &u32| self.at(*position).key() == key;
-        self.index.find(Spot::of(key), is_it).map(|position| *position as usize)
+    /// Changes the page of a position. `change` is told where the row begins there.
+    fn change(&mut self, position: usize, change: impl FnOnce(&mut Packed, usize)) {
+        let page = &mut self.pages[position / PAGE];
+        self.heap -= page.memory();
+        change(Arc::make_mut(page), position % PAGE * EACH);
+        self.heap += page.memory();
     }
 
-    /// Appends an entry whose key is not there yet.
-    pub fn push(&mut self, entry: T) {
-        let position = self.len as u32;
-        if self.len.is_multiple_of(Self::PAGE) {
-            self.pages.push(Arc::new(Vec::with_capacity(Self::PAGE)));
+    /// Appends a row whose key is not there yet.
+    pub fn push(&mut self, row: [Cell<'_>; EACH]) {
+        let position = self.len;
+        if position.is_multiple_of(PAGE) {
+            make_room(&mut self.pages, 1);
+            self.pages.push(Arc::default());
         }
-        let spot = Spot::of(entry.key());
-        self.heap += entry.memory();
-        self.page_mut(position as usize).push(entry);
+        self.change(position, |page, at| page.splice(at..at, &row, SHORT));
         self.len += 1;
-        let Self { pages, index, .. } = self;
-        let key =
-            |position: &u32| pages[*position as usize / Self::PAGE][*position as usize % Self::PAGE].key();
-        index.insert(spot, position, |position| Spot::of(key(position)));
+        self.index.insert(row[0].spot(), position as u32, |other| key_at::<EACH>(&self.pages, *other).spot());
     }
 
-    /// Replaces the entry at a position, which must be there, by one with the same key.
-    pub fn replace(&mut self, position: usize, entry: T) {
-        self.heap += entry.memory();
-        let old = std::mem::replace(&mut self.page_mut(position)[position % Self::PAGE], entry);
-        self.heap -= old.memory();
+    /// Replaces cells of a row from a column on, which is not the first.
+    pub fn replace(&mut self, position: usize, column: usize, cells: &[Cell<'_>]) {
+        self.change(position, |page, at| page.splice(at + column..at + column + cells.len(), cells, SHORT));
     }
 
-    /// Takes the entry at a position out, which must be there, and moves the last one into the gap.
-    pub fn remove(&mut self, position: usize) -> T {
+    /// Takes the row at a position out, which must be there, and moves the last one into the gap.
+    pub fn swap_remove(&mut self, position: usize) {
         let last = self.len - 1;
-        self.index.remove(Spot::of(self.at(position as u32).key()), |found| *found == position as u32);
-        if position != last {
-            let moved = Spot::of(self.at(last as u32).key());
-            if let Some(found) = self.index.find_mut(moved, |found| *found == last as u32) {
-                *found = position as u32;
-            }
+        let spot = self.key(position as u32).spot();
+        self.index.remove(spot, |found| *found == position as u32);
+        if position != last
+            && let Some(found) =
+                self.index.find_mut(self.key(last as u32).spot(), |found| *found == last as u32)
+        {
+            *found = position as u32;
+        }
+        if position / PAGE == last / PAGE {
+            self.change(position, |page, at| page.swap_remove::<EACH>(at / EACH));
+        } else {
+            let last_page = Arc::clone(&self.pages[last / PAGE]);
+            let moved = last_page.iter_from(last % PAGE * EACH);
+            self.change(position, |page, at| page.splice_from(at..at + EACH, &moved));
+            drop(last_page);
+            self.change(last, |page, at| page.remove(at..at + EACH));
         }
         self.len = last;
-        let mut removed = self.page_mut(last).swap_remove(last % Self::PAGE);
-        if last.is_multiple_of(Self::PAGE) {
-            self.pages.pop();
+        if last.is_multiple_of(PAGE) {
+            self.heap -= self.pages.pop().map_or(0, |page| page.memory());
+            trim(&mut self.pages);
         }
-        if position != last {
-            std::mem::swap(&mut removed, &mut self.page_mut(position)[position % Self::PAGE]);
+        let spot_of = |position: &u32| key_at::<EACH>(&self.pages, *position).spot();
+        self.index.trim(spot, spot_of);
+        if self.len <= MAX_REINDEXED && self.index.is_sparse() {
+            self.index = Index::default();
+            for position in 0..self.len as u32 {
+                self.index.insert(spot_of(&position), position, spot_of);
+            }
         }
-        self.heap -= removed.memory();
-        removed
+    }
+
+    /// One step of [`Collection::relocate`](crate::types::collection::Collection::relocate).
+    pub fn relocate(&mut self, from: usize, is_loose: &mut IsLoose<'_>) -> Option<usize> {
+        if from == 0 {
+            relocate_vec(&mut self.pages, is_loose);
+        }
+        let (pages, next) = step(from, self.pages.len());
+        for page in &mut self.pages[pages] {
+            if let Some(page) = relocate_arc(page, is_loose) {
+                page.relocate(is_loose);
+            }
+        }
+        self.index.relocate(from, is_loose).or(next)
     }
 }

@@ -1,6 +1,9 @@
-//! A byte string that takes no allocation of its own while it is short, as members of large collections mostly are.
+//! A byte string that takes no allocation of its own while it is short, and that its clones share when it is long.
 
 use std::sync::Arc;
+
+use crate::containers::allocation::granted;
+use crate::memory::loose::IsLoose;
 
 /// Bytes that fit without an allocation.
 const SHORT: usize = 22;
@@ -35,8 +38,20 @@ impl Text {
     pub fn memory(&self) -> usize {
         match self {
             Text::Short(..) => 0,
-            Text::Long(bytes) => bytes.len(),
-            Text::Shared(bytes) => bytes.len() + 2 * size_of::<usize>(),
+            Text::Long(bytes) => granted(bytes.len()),
+            Text::Shared(bytes) => granted(bytes.len() + 2 * size_of::<usize>()),
+        }
+    }
+
+    /// Moves its bytes, if they are loose and no clone shares them.
+    pub fn relocate(&mut self, is_loose: &mut IsLoose<'_>) {
+        let is_own = match self {
+            Text::Short(..) => false,
+            Text::Long(_) => true,
+            Text::Shared(bytes) => Arc::strong_count(bytes) == 1,
+        };
+        if is_own && is_loose(self.bytes().as_ptr()) {
+            *self = Text::from(self.bytes());
         }
     }
 }

@@ -5,26 +5,27 @@
 //! file of the keyspace. Small collections lie in it too: 1 M hashes of ten fields then take a fifth less.
 //!
 //! ```text
-//! header = | value_len u32 | version u32 | last use 44 + key_len 12 + flags 8 |
-//! | header | [expires_at u64] |          [key_len u64] | key | string              |
-//! | header | [expires_at u64] |          [key_len u64] | key | count u16, elements |
-//! | header | [expires_at u64] | *Value | [key_len u64] | key |
+//! header = | last use 44 + key_len 12 + flags 8 | version u32 | value_len u16 |
+//! | header | [expires_at u64] |          [lengths] | key | string              |
+//! | header | [expires_at u64] |          [lengths] | key | count u16, elements |
+//! | header | [expires_at u64] | *Value | [lengths] | key |
 //! ```
 //!
-//! A key of 4095 bytes or more has its length in front of it. A record knows nothing of hashing, slots or accounting.
+//! If the header has no room for one of the two lengths, both stand in front of the key. Nothing behind the header is aligned.
+//! A record knows nothing of hashing, slots or accounting.
 //!
 //! # Safety argument
 //! A `Record` owns its allocation alone: it is made by [`Record::allocate`], only ever moved whole, freed in `Drop` with the
 //! layout computed from the same header fields, which only [`Record::hold`] changes, together with the allocation (`version` and
 //! the last use take no part in the layout). All offsets come from [`Record::body`] and the two lengths. Every body byte is
-//! written before the record is handed out. A layout's size is what the allocator grants, so the allocation of one record serves
+//! written before the record is handed out. A layout's size is what the allocator grants, so it holds a whole `Header`, and the allocation of one record serves
 //! for any other of that size.
 
 #![allow(unsafe_code)]
 
 use std::alloc::{Layout, alloc, dealloc, handle_alloc_error, realloc};
 use std::cell::RefCell;
-use std::mem::ManuallyDrop;
+use std::mem::{ManuallyDrop, MaybeUninit, offset_of};
 use std::ptr::NonNull;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
@@ -33,6 +34,7 @@ use slotcast_base::time::Millis;
 
 use slotcast_base::prefetch::prefetch;
 
+use crate::containers::allocation::granted;
 use crate::containers::packed::Packed;
 use crate::memory::loose::{IsLoose, relocate_vec};
 use crate::memory::spares::{self, Spares};
@@ -45,17 +47,20 @@ const HAS_DEADLINE: u64 = 1;
 const BOXED: u64 = 2;
 /// Some of the value's elements have deadlines.
 const DATED: u64 = 4;
-/// The other flags: the number of the type whose packed elements lie in the record; 0 if that is a string.
+/// The other flags: the number of the form whose packed elements lie in the record; 0 if that is a string.
 const PACKED: u64 = 8;
 const FLAG_BITS: u32 = 8;
 const FLAGS: u64 = (1 << FLAG_BITS) - 1;
 const USE_SHIFT: u32 = u64::BITS - last_use::BITS;
-/// In place of the length of a key that is at least so long.
+/// In place of the length of a value that is at least so long.
+const LONG_VALUE: usize = u16::MAX as usize;
+/// In place of the length of a key that is at least so long, or whose value is long.
 const LONG_KEY: usize = (1 << (USE_SHIFT - FLAG_BITS)) - 1;
 /// Keys and inline values are limited by their length fields; the protocol's limit (512 MiB) lies below.
 const MAX_LEN: usize = u32::MAX as usize;
-/// Bytes of a packed collection that lies in its record: each change copies them twice.
-const MAX_PACKED: usize = 1024;
+/// Bytes of a packed collection that lies in its record: each change copies them twice. With header and key they seldom pass
+/// 1,024, beyond which the allocator's next size would cost more than a second allocation.
+const MAX_PACKED: usize = 960;
 /// Bytes of a string that is copied whenever its record gets another key, or gains or loses a deadline.
 pub(crate) const MAX_MOVED: usize = 16 << 10;
 /// What stands before its elements: how many there are.
@@ -63,12 +68,17 @@ const COUNT: usize = size_of::<u16>();
 
 #[repr(C, align(8))]
 struct Header {
-    value_len: u32,
-    version: u32,
     meta: AtomicU64,
+    version: u32,
+    value_len: u16,
+    /// The first bytes of what follows, which are reached through the record's pointer only.
+    body: MaybeUninit<[u8; 2]>,
 }
 
-const HEADER: usize = size_of::<Header>();
+const HEADER: usize = offset_of!(Header, body);
+
+/// Of the key and of the value.
+type Lengths = [u32; 2];
 
 /// Bytes of the next spare allocation that are fetched ahead; the processor goes on by itself from there.
 const FETCHED_OF_A_SPARE: usize = 2048;
@@ -120,14 +130,18 @@ impl Record {
         let kind = u64::from(number) * PACKED;
         let mut record = Self::allocate(key, COUNT + packed.size(), kind, expires_at);
         record.write_packed(packed);
+        record.set_dated(value.is_dated());
         record
     }
 
     /// A record whose value lies inside it, packed if it has the number of a type.
     fn within(key: &[u8], number: u8, value: &[u8], expires_at: Option<Millis>) -> Self {
-        let record = Self::allocate(key, value.len(), u64::from(number) * PACKED, expires_at);
+        let mut record = Self::allocate(key, value.len(), u64::from(number) * PACKED, expires_at);
         // SAFETY: `allocate` left `value_len` bytes behind the key for this.
         unsafe { record.value_ptr().copy_from_nonoverlapping(value.as_ptr(), value.len()) };
+        if number != 0 {
+            record.follow_elements();
+        }
         record
     }
 
@@ -135,8 +149,8 @@ impl Record {
     fn boxed(key: &[u8], value: Box<Value>, expires_at: Option<Millis>) -> Self {
         let dated = if value.is_dated() { DATED } else { 0 };
         let record = Self::allocate(key, 0, BOXED | dated, expires_at);
-        // SAFETY: with BOXED set `allocate` left an aligned pointer's room at `body()`.
-        unsafe { record.body().cast::<*mut Value>().write(Box::into_raw(value)) };
+        // SAFETY: with BOXED set `allocate` left a pointer's room at `body()`.
+        unsafe { record.body().cast::<*mut Value>().write_unaligned(Box::into_raw(value)) };
         record
     }
 
@@ -243,7 +257,16 @@ impl Record {
     pub fn edit<R>(&mut self, f: impl FnOnce(&mut Value) -> R) -> Option<R> {
         if let Some(value) = self.boxed_ptr() {
             // SAFETY: as in `value`, and `&mut self` makes the access exclusive.
-            return Some(f(unsafe { &mut *value }));
+            let value = unsafe { &mut *value };
+            let result = f(value);
+            // One that has shrunk moves back in, but not as soon as it could: it might move with every change.
+            if small(value).is_some_and(|(_, packed)| packed.size() <= MAX_PACKED / 2) {
+                let value = self.take_value();
+                self.rebuild(*value);
+            } else {
+                self.follow_elements();
+            }
+            return Some(result);
         }
         let ValueRef::Collection(lent) = self.value() else { return None };
         let (number, packed) = lent.packed()?;
@@ -255,19 +278,13 @@ impl Record {
 
     /// Holds this instead of what lies in it.
     pub(crate) fn hold(&mut self, value: Value) {
-        let Some((number, packed)) = small(&value) else {
-            let mut boxed = Self::boxed(self.key(), Box::new(value), self.expires_at());
-            boxed.set_version(self.version());
-            boxed.touch(self.last_use());
-            *self = boxed;
-            return;
-        };
+        let Some((number, packed)) = small(&value) else { return self.rebuild(value) };
         let old = self.layout();
         // SAFETY: `&mut self` makes the access exclusive. The value lies behind everything else, so that `realloc` keeps the rest
         // in its place; the value is written anew.
         unsafe {
             let header = self.0.as_mut();
-            header.value_len = (COUNT + packed.size()) as u32;
+            header.value_len = (COUNT + packed.size()) as u16;
             let meta = header.meta.get_mut();
             *meta = *meta & (!0 << FLAG_BITS | (PACKED - 1)) | (u64::from(number) * PACKED);
             let new = self.layout();
@@ -277,11 +294,20 @@ impl Record {
             }
         }
         self.write_packed(packed);
+        self.set_dated(value.is_dated());
+    }
+
+    /// Makes it anew with another value.
+    fn rebuild(&mut self, value: Value) {
+        let mut rebuilt = Self::of(self.key(), value, self.expires_at());
+        rebuilt.set_version(self.version());
+        rebuilt.touch(self.last_use());
+        *self = rebuilt;
     }
 
     /// Writes the elements of a collection to where there is room for just them.
     fn write_packed(&mut self, packed: &Packed) {
-        debug_assert_eq!(self.header().value_len as usize, COUNT + packed.size());
+        debug_assert_eq!(self.value_len(), COUNT + packed.size());
         let count = (packed.len() as u16).to_le_bytes();
         // SAFETY: `value_len` bytes behind the key are for this, and callers have set it to what is written.
         unsafe {
@@ -293,7 +319,7 @@ impl Record {
 
     /// Replaces an inline value by one of the same length without allocating; false if that does not fit.
     pub fn overwrite(&mut self, value: &[u8]) -> bool {
-        if !self.is_short() || self.header().value_len as usize != value.len() {
+        if !self.is_short() || self.value_len() != value.len() {
             return false;
         }
         // SAFETY: the room behind the key is exactly `value_len` long and `&mut self` makes the access exclusive;
@@ -310,8 +336,8 @@ impl Record {
         if self.header().meta.load(Relaxed) & HAS_DEADLINE == 0 {
             return None;
         }
-        // SAFETY: with HAS_DEADLINE set an aligned u64 follows the header.
-        Some(unsafe { self.0.as_ptr().add(1).cast::<u64>().read() })
+        // SAFETY: with HAS_DEADLINE set a u64 follows the header.
+        Some(unsafe { self.0.as_ptr().byte_add(HEADER).cast::<u64>().read_unaligned() })
     }
 
     /// Whether anything of it has a deadline.
@@ -325,14 +351,14 @@ impl Record {
         self.header().meta.load(Relaxed) & DATED != 0
     }
 
-    /// Its value, if some of the elements have deadlines.
+    /// What `look` makes of its value, if some of the elements have deadlines.
     #[inline]
-    fn dated(&self) -> Option<&dyn Collection> {
+    fn dated<R>(&self, look: impl FnOnce(&dyn Collection) -> R) -> Option<R> {
         if !self.is_dated() {
             return None; // Nearly always.
         }
-        // SAFETY: as in `value`.
-        self.boxed_ptr().and_then(|value| unsafe { (*value).collection() }).map(|(_, value)| value)
+        let ValueRef::Collection(value) = self.value() else { return None };
+        value.collection().map(|(_, value)| look(value))
     }
 
     /// Whether its time has come: its own, or that of all its elements.
@@ -340,12 +366,12 @@ impl Record {
     pub fn is_lapsed(&self, now: Millis) -> bool {
         self.is_volatile()
             && (self.expires_at().is_some_and(|deadline| deadline <= now)
-                || self.dated().is_some_and(|value| value.lapsed(now) == value.len()))
+                || self.dated(|value| value.lapsed(now) == value.len()) == Some(true))
     }
 
     /// How many elements are past their deadline.
     pub fn lapsed_elements(&self, now: Millis) -> usize {
-        self.dated().map_or(0, |value| value.lapsed(now))
+        self.dated(|value| value.lapsed(now)).unwrap_or(0)
     }
 
     /// Until when it stays as it is if nobody changes it.
@@ -354,14 +380,16 @@ impl Record {
         if !self.is_dated() {
             return self.expires_at(); // Nearly always.
         }
-        self.expires_at().into_iter().chain(self.dated().and_then(|value| value.next_lapse())).min()
+        self.expires_at().into_iter().chain(self.dated(|value| value.next_lapse()).flatten()).min()
     }
 
-    /// To be called when the value's elements have changed.
-    pub fn follow_elements(&mut self) {
-        // SAFETY: as in `value`.
-        let dated = self.boxed_ptr().is_some_and(|value| unsafe { (*value).is_dated() });
-        if dated != self.is_dated() {
+    fn follow_elements(&mut self) {
+        let is_dated = matches!(self.value(), ValueRef::Collection(value) if value.is_dated());
+        self.set_dated(is_dated);
+    }
+
+    fn set_dated(&mut self, is_dated: bool) {
+        if is_dated != self.is_dated() {
             self.header().meta.fetch_xor(DATED, Relaxed);
         }
     }
@@ -427,7 +455,7 @@ impl Record {
             let mut old = self.take_value();
             let moved = Box::new(std::mem::replace(&mut *old, Value::Bytes(Vec::new())));
             // SAFETY: as in `boxed`.
-            unsafe { self.body().cast::<*mut Value>().write(Box::into_raw(moved)) };
+            unsafe { self.body().cast::<*mut Value>().write_unaligned(Box::into_raw(moved)) };
         }
         // SAFETY: as in `edit`.
         let value = unsafe { &mut *self.boxed_ptr()? };
@@ -448,12 +476,15 @@ impl Record {
     fn allocate(key: &[u8], value_len: usize, kind: u64, expires_at: Option<Millis>) -> Self {
         assert!(key.len() < MAX_LEN && value_len < MAX_LEN, "the protocol's bulk limit lies below 4 GiB");
         let deadline = if expires_at.is_some() { HAS_DEADLINE } else { 0 };
+        let key_len = if value_len < LONG_VALUE { key.len().min(LONG_KEY) } else { LONG_KEY };
+        let meta = (key_len as u64) << FLAG_BITS | kind | deadline;
         let header = Header {
-            value_len: value_len as u32,
+            meta: AtomicU64::new(meta),
             version: 0,
-            meta: AtomicU64::new((key.len().min(LONG_KEY) as u64) << FLAG_BITS | kind | deadline),
+            value_len: value_len.min(LONG_VALUE) as u16,
+            body: MaybeUninit::uninit(),
         };
-        let layout = layout(&header, key.len());
+        let layout = layout(meta, key.len() + value_len);
         // SAFETY: the layout is never empty (it holds the header); the header is written before the record exists,
         // deadline and key go to the offsets that `layout` counted.
         unsafe {
@@ -464,8 +495,11 @@ impl Record {
             pointer.as_ptr().write(header);
             let mut record = Self(pointer);
             record.write_deadline(expires_at);
-            if key.len() >= LONG_KEY {
-                record.behind_pointer().cast::<usize>().write(key.len());
+            if key_len == LONG_KEY {
+                record
+                    .behind_pointer()
+                    .cast::<Lengths>()
+                    .write_unaligned([key.len() as u32, value_len as u32]);
             }
             record.key_place().0.copy_from_nonoverlapping(key.as_ptr(), key.len());
             record
@@ -475,7 +509,7 @@ impl Record {
     fn write_deadline(&mut self, expires_at: Option<Millis>) {
         if let Some(expires_at) = expires_at {
             // SAFETY: callers have checked that the record was laid out with a deadline.
-            unsafe { self.0.as_ptr().add(1).cast::<u64>().write(expires_at) };
+            unsafe { self.0.as_ptr().byte_add(HEADER).cast::<u64>().write_unaligned(expires_at) };
         }
     }
 
@@ -518,9 +552,21 @@ impl Record {
     fn key_place(&self) -> (*mut u8, usize) {
         let at = self.behind_pointer();
         match (self.header().meta.load(Relaxed) >> FLAG_BITS) as usize & LONG_KEY {
-            // SAFETY: `allocate` wrote the length of a long key there, aligned, and left room for the key behind it.
-            LONG_KEY => unsafe { (at.add(size_of::<usize>()), at.cast::<usize>().read()) },
+            // SAFETY: `allocate` wrote the lengths there, and left room for the key behind them.
+            LONG_KEY => unsafe {
+                (at.add(size_of::<Lengths>()), at.cast::<Lengths>().read_unaligned()[0] as usize)
+            },
             length => (at, length),
+        }
+    }
+
+    /// Of what lies behind the key.
+    #[inline]
+    fn value_len(&self) -> usize {
+        match usize::from(self.header().value_len) {
+            // SAFETY: `allocate` wrote the lengths there, and only it gives a record a long value.
+            LONG_VALUE => unsafe { self.behind_pointer().cast::<Lengths>().read_unaligned()[1] as usize },
+            length => length,
         }
     }
 
@@ -534,14 +580,14 @@ impl Record {
 
     fn inline_bytes(&self) -> &[u8] {
         // SAFETY: `value_len` bytes follow the key (none in a boxed record).
-        unsafe { std::slice::from_raw_parts(self.value_ptr(), self.header().value_len as usize) }
+        unsafe { std::slice::from_raw_parts(self.value_ptr(), self.value_len()) }
     }
 
     /// The value's pointer; null after `take_value`, whose callers drop the record or give it another right away.
     fn boxed_ptr(&self) -> Option<*mut Value> {
         // SAFETY: with BOXED set a pointer was written at `body()`.
         self.is_boxed()
-            .then(|| unsafe { self.body().cast::<*mut Value>().read() })
+            .then(|| unsafe { self.body().cast::<*mut Value>().read_unaligned() })
             .filter(|pointer| !pointer.is_null())
     }
 
@@ -549,12 +595,14 @@ impl Record {
         // SAFETY: the record owns the pointer; nulling it hands the ownership on. Callers have checked `is_boxed`.
         unsafe {
             let at = self.body().cast::<*mut Value>();
-            Box::from_raw(at.replace(std::ptr::null_mut()))
+            let value = at.read_unaligned();
+            at.write_unaligned(std::ptr::null_mut());
+            Box::from_raw(value)
         }
     }
 
     fn layout(&self) -> Layout {
-        layout(self.header(), self.key_place().1)
+        layout(self.header().meta.load(Relaxed), self.key_place().1 + self.value_len())
     }
 }
 
@@ -586,22 +634,15 @@ fn spare(size: usize) -> Option<NonNull<Header>> {
 
 /// The number of its type and the elements of a value that may lie in its record.
 fn small(value: &Value) -> Option<(u8, &Packed)> {
-    value.packed().filter(|(_, packed)| packed.size() <= MAX_PACKED)
+    value.packed().filter(|(_, packed)| packed.size() <= MAX_PACKED && packed.is_whole())
 }
 
-/// What an allocator gives for so many bytes: it knows sizes in steps of 16 bytes, and of an eighth to a quarter beyond 64. Counted
-/// without it, `maxmemory` would be passed by a tenth.
-fn granted(size: usize) -> usize {
-    let step = if size <= 64 { 16 } else { 1 << ((size - 1).ilog2() - 2) };
-    (size + step - 1) & !(step - 1)
-}
-
-fn layout(header: &Header, key_len: usize) -> Layout {
-    let meta = header.meta.load(Relaxed);
+/// `content`: the bytes of the key and of what lies behind it.
+fn layout(meta: u64, content: usize) -> Layout {
     let deadline = if meta & HAS_DEADLINE != 0 { size_of::<u64>() } else { 0 };
     let pointer = if meta & BOXED != 0 { size_of::<*mut Value>() } else { 0 };
-    let length = if key_len >= LONG_KEY { size_of::<usize>() } else { 0 };
-    let size = HEADER + deadline + pointer + length + key_len + header.value_len as usize;
+    let lengths = if (meta >> FLAG_BITS) as usize & LONG_KEY == LONG_KEY { size_of::<Lengths>() } else { 0 };
+    let size = HEADER + deadline + pointer + lengths + content;
     Layout::from_size_align(granted(size), align_of::<Header>())
         .expect("lengths are 32 bits, so the size fits")
 }

@@ -14,6 +14,11 @@ use crate::rdb::unfit::Unfit;
 use crate::rdb::value::read_value;
 use crate::types::value::{Value, ValueRef};
 
+/// What an element can take more in a payload than in memory, where a number has no digits: for a field and its value.
+const ELEMENT_BYTES: usize = 24;
+/// An entry of a stream has any number of values, each of which may take so many times its memory.
+const STREAM_FACTOR: usize = 3;
+
 const READ_BYTES: usize = 256 << 10;
 
 /// Where a large value is in its file.
@@ -114,14 +119,15 @@ impl Content<'_> {
         self.stored.map_or(0, |(_, place)| place.earlier) + elements(&self.last)
     }
 
-    /// Its bytes in the file, or in memory. A document's text counts if it is longer.
+    /// Its bytes in the file; or in memory, with what a payload may add to each element. A document's text counts if it is longer.
     pub fn size(&self) -> u64 {
         match (self.stored, &self.last) {
             (Some((_, place)), _) => place.bytes.end - place.bytes.start,
             (None, ValueRef::Bytes(bytes)) => bytes.len() as u64,
             (None, ValueRef::Collection(value)) => match &**value {
                 Value::Document(document) => value.memory().max(document.root().text_size()) as u64,
-                value => value.memory() as u64,
+                Value::Stream(_) => (value.memory() * STREAM_FACTOR) as u64,
+                value => (value.memory() + self.last.len() * ELEMENT_BYTES) as u64,
             },
         }
     }

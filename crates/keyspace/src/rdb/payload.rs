@@ -9,7 +9,6 @@ use crate::rdb::value::{
     MODULE_VALUE, REDIS_8_8, REDIS_8_10, VALKEY, VALKEY_9_2, VALKEY_HASH, kind, put_valkey_fields, put_value,
     read_value,
 };
-use crate::types::hash::Hash;
 use crate::types::value::{Value, ValueRef};
 
 /// The version that is written: Redis 7.0's, which all later ones read.
@@ -49,7 +48,8 @@ pub fn dump(value: ValueRef<'_>) -> Vec<u8> {
 /// The same for a server that reads this dialect.
 pub fn dump_in(dialect: Dialect, value: &ValueRef<'_>) -> Vec<u8> {
     if let (Dialect::Valkey, ValueRef::Collection(value)) = (dialect, value)
-        && let Value::Hash(hash @ Hash::Dated(_)) = &**value
+        && let Value::Hash(hash) = &**value
+        && value.is_dated()
     {
         let mut out = vec![VALKEY_HASH];
         put_length(&mut out, hash.count(0) as u64);
@@ -148,6 +148,7 @@ mod tests {
     use super::*;
     use crate::rdb::value::put_value_slice;
     use crate::types::consumer_group::Group;
+    use crate::types::hash::Hash;
     use crate::types::list::{End, List};
     use crate::types::set::Set;
     use crate::types::sorted_set::SortedSet;

@@ -13,7 +13,8 @@ use crate::rdb::source::{Source, put_length, put_string, read_array, read_length
 use crate::rdb::unfit::Unfit;
 use crate::types::collection::Collection;
 use crate::types::consumer_group::Group;
-use crate::types::stream::{Entry, Marks, Stream};
+use crate::types::stream::{Marks, Stream};
+use crate::types::stream_block::Entry;
 
 /// Marks an entry that has been removed.
 const DELETED: i64 = 1;
@@ -271,7 +272,7 @@ fn node(body: Vec<Entry<'_>>) -> Vec<u8> {
             if !same {
                 listpack.push_text(name);
             }
-            listpack.push_text(value);
+            listpack.push_text(&value);
         }
         listpack.push_integer(if same { fields + 3 } else { 2 * fields + 4 } as i64);
     }

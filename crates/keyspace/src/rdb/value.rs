@@ -15,6 +15,7 @@ use crate::rdb::stream::{put_stream, put_stream_slice, read_stream};
 use crate::rdb::template::Templates;
 use crate::rdb::unfit::Unfit;
 use crate::types::collection::Collection;
+use crate::types::element;
 use crate::types::hash::{Hash, MAX_DEADLINE};
 use crate::types::list::{End, List};
 use crate::types::set::Set;
@@ -125,10 +126,11 @@ fn rank(set: &mut SortedSet, member: &[u8], score: f64) -> Result<(), Unfit> {
 }
 
 fn fill(hash: &mut Hash, field: &[u8], value: &[u8], deadline: Option<Millis>) -> Result<(), Unfit> {
-    if deadline.is_some_and(|deadline| deadline > MAX_DEADLINE) || !hash.set(field, value, 0) {
+    if deadline.is_some_and(|deadline| deadline > MAX_DEADLINE)
+        || !hash.set_dated(field, value, 0, |_| deadline)
+    {
         return Err(Unfit::DAMAGED);
     }
-    hash.date(field, deadline);
     Ok(())
 }
 
@@ -210,8 +212,8 @@ pub fn kind(value: &ValueRef<'_>) -> u8 {
         Value::Bytes(_) => 0,
         Value::List(_) => 1,
         Value::Set(_) => 2,
-        Value::Hash(Hash::Plain(_)) => 4,
-        Value::Hash(Hash::Dated(_)) => 24,
+        Value::Hash(_) if value.is_dated() => 24,
+        Value::Hash(_) => 4,
         Value::SortedSet(_) => 5,
         Value::Stream(_) => 19,
         Value::Document(_) | Value::Filter(_) => MODULE_VALUE,
@@ -236,21 +238,25 @@ pub fn put_value(out: &mut Vec<u8>, value: &ValueRef<'_>) {
     }
 }
 
+fn put_element(out: &mut Vec<u8>, element: element::Element<'_>) {
+    put_string(out, &element);
+}
+
 fn put_list(out: &mut Vec<u8>, list: &List) {
     put_length(out, list.len() as u64);
-    list.iter().for_each(|element| put_string(out, element));
+    list.iter().for_each(|element| put_string(out, &element));
 }
 
 fn put_set(out: &mut Vec<u8>, set: &Set) {
     put_length(out, set.len() as u64);
-    set.iter().for_each(|member| put_string(out, member));
+    set.iter().for_each(|member| put_string(out, &member));
 }
 
 /// One whose fields have deadlines as Redis has it since 7.4: counted from the first, which is 1.
 fn put_hash(out: &mut Vec<u8>, hash: &Hash) {
     let first = hash.next_lapse();
     put_hash_head(out, hash);
-    hash.iter(0).for_each(|pair| put_field(out, hash, first, pair));
+    hash.dated_from(0).for_each(|field| put_field(out, first, field));
 }
 
 fn put_hash_head(out: &mut Vec<u8>, hash: &Hash) {
@@ -258,12 +264,19 @@ fn put_hash_head(out: &mut Vec<u8>, hash: &Hash) {
     put_length(out, hash.count(0) as u64);
 }
 
-fn put_field(out: &mut Vec<u8>, hash: &Hash, first: Option<Millis>, (field, value): (&[u8], &[u8])) {
-    if let Some(first) = first {
-        put_length(out, hash.deadline(field).map_or(0, |deadline| deadline - first + 1));
+/// A field with its value and its deadline.
+type Field<'a> = (element::Element<'a>, element::Element<'a>, Option<Millis>);
+
+/// Appends a field, unless its deadline is 0: such a one is not counted either.
+fn put_field(out: &mut Vec<u8>, first: Option<Millis>, (field, value, deadline): Field<'_>) {
+    if deadline == Some(0) {
+        return;
     }
-    put_string(out, field);
-    put_string(out, value);
+    if let Some(first) = first {
+        put_length(out, deadline.map_or(0, |deadline| deadline - first + 1));
+    }
+    put_string(out, &field);
+    put_string(out, &value);
 }
 
 /// The type of a hash with deadlines in Valkey's versions.
@@ -271,10 +284,10 @@ pub const VALKEY_HASH: u8 = 22;
 
 /// Appends the fields of such a hash, without their number.
 pub fn put_valkey_fields(out: &mut Vec<u8>, hash: &Hash) {
-    for (field, value) in hash.iter(0) {
-        put_string(out, field);
-        put_string(out, value);
-        out.extend(hash.deadline(field).map_or(-1, |deadline| deadline as i64).to_le_bytes());
+    for (field, value, deadline) in hash.dated_from(0).filter(|(_, _, deadline)| *deadline != Some(0)) {
+        put_string(out, &field);
+        put_string(out, &value);
+        out.extend(deadline.map_or(-1, |deadline| deadline as i64).to_le_bytes());
     }
 }
 
@@ -283,8 +296,8 @@ fn put_sorted_set(out: &mut Vec<u8>, set: &SortedSet) {
     set.iter().for_each(|pair| put_member(out, pair));
 }
 
-fn put_member(out: &mut Vec<u8>, (member, score): (&[u8], f64)) {
-    put_string(out, member);
+fn put_member(out: &mut Vec<u8>, (member, score): (element::Element<'_>, f64)) {
+    put_string(out, &member);
     out.extend_from_slice(&score.to_le_bytes());
 }
 
@@ -306,14 +319,12 @@ pub fn put_value_slice(out: &mut Vec<u8>, value: &ValueRef<'_>, first: usize, by
         Value::Stream(stream) => return put_stream_slice(out, stream, first, until),
         Value::Document(document) => return put_document_slice(out, document, first, until),
         Value::Filter(filter) => return put_filter_slice(out, filter, first, until),
-        Value::List(list) => put_until(out, until, list.range(first..len), put_string),
-        Value::Set(set) => put_until(out, until, (first..len).filter_map(|at| set.at(at)), put_string),
+        Value::List(list) => put_until(out, until, list.range(first..len), put_element),
+        Value::Set(set) => put_until(out, until, set.iter_from(first), put_element),
         Value::SortedSet(set) => put_until(out, until, set.range(first..len), put_member),
         Value::Hash(hash) => {
             let earliest = hash.next_lapse();
-            put_until(out, until, first..len, |out, at| {
-                hash.at(at, 0).into_iter().for_each(|pair| put_field(out, hash, earliest, pair));
-            })
+            put_until(out, until, hash.dated_from(first), |out, field| put_field(out, earliest, field))
         }
     };
     written.map(|written| first + written).filter(|next| *next < len)

@@ -32,7 +32,7 @@ pub fn is_queue(record: &Record) -> bool {
     let Some(number) = queue_number(record.key()).filter(|_| !record.is_volatile()) else { return false };
     let value = record.value();
     let Some(hash) = value.of::<Hash>() else { return false };
-    let fits = hash.iter(0).take(SAMPLED_FIELDS).map(|(field, _)| slot_of(field) % QUEUES == number);
+    let fits = hash.iter(0).take(SAMPLED_FIELDS).map(|(field, _)| slot_of(&field) % QUEUES == number);
     fits.map(|fits| if fits { 1 } else { -1 }).sum::<i32>() > 0
 }
 

@@ -166,6 +166,8 @@ fn put_hash(record: &Record, out: &mut Vec<u8>) {
 }
 
 #[cfg(test)]
+mod across_forms;
+#[cfg(test)]
 mod under_load;
 mod unshared;
 

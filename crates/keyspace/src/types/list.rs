@@ -8,11 +8,15 @@ use std::sync::Arc;
 use either::Either;
 use slotcast_base::codec::Malformed;
 
+use crate::containers::allocation::{granted, granted_to_arc, relocate_arc, step};
+use crate::containers::cell::Cell;
 use crate::containers::packed::Packed;
+use crate::memory::loose::{IsLoose, relocate_box};
 use crate::types::collection::Collection;
+use crate::types::element::Element;
 
 /// Bytes of a block; a longer element has one of its own.
-const BLOCK: usize = 4000;
+const BLOCK: usize = 8192;
 
 /// One of a list's ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,10 +54,9 @@ impl Default for List {
 impl List {
     /// Appends an element to an end.
     pub fn push(&mut self, end: End, element: &[u8]) {
+        let element = Cell::of(element);
         match self {
-            List::Small(block) if takes(block, element) => {
-                block.insert(if end == End::Left { 0 } else { block.len() }, &[element]);
-            }
+            List::Small(block) if takes(block, element) => push(block, end, element),
             _ => self.change(|blocks| blocks.push(end, element)),
         }
     }
@@ -66,35 +69,36 @@ impl List {
     /// The same without a copy: `look` sees the element before it goes.
     pub fn pop_with<R>(&mut self, end: End, look: impl FnOnce(&[u8]) -> R) -> Option<R> {
         let position = if end == End::Left { 0 } else { self.len().checked_sub(1)? };
-        let seen = look(self.get(position)?);
+        let seen = look(&self.get(position)?);
         match self {
-            List::Small(block) => block.remove(position),
+            List::Small(block) => block.remove(position..position + 1),
             List::Large(_) => self.change(|blocks| blocks.remove(position)),
         }
         Some(seen)
     }
 
     /// The element at a position.
-    pub fn get(&self, position: usize) -> Option<&[u8]> {
+    pub fn get(&self, position: usize) -> Option<Element<'_>> {
         match self {
             List::Small(block) => block.get(position),
             List::Large(blocks) => blocks.get(position),
         }
+        .map(Cell::element)
     }
 
     /// Replaces the element at a position, which must be there.
     pub fn replace(&mut self, position: usize, element: &[u8]) {
-        self.change(|blocks| blocks.replace(position, element));
+        self.change(|blocks| blocks.replace(position, Cell::of(element)));
     }
 
     /// Puts an element before the one at a position.
     pub fn insert(&mut self, position: usize, element: &[u8]) {
-        self.change(|blocks| blocks.insert(position, element));
+        self.change(|blocks| blocks.insert(position, Cell::of(element)));
     }
 
     /// Removes up to `most` elements equal to this one, from an end on; how many.
     pub fn remove_equal(&mut self, element: &[u8], most: usize, end: End) -> usize {
-        self.change(|blocks| blocks.remove_equal(element, most, end))
+        self.change(|blocks| blocks.remove_equal(Cell::of(element), most, end))
     }
 
     /// Keeps only what is at some positions.
@@ -103,15 +107,16 @@ impl List {
     }
 
     /// The elements at some positions, from both ends.
-    pub fn range(&self, positions: Range<usize>) -> impl DoubleEndedIterator<Item = &[u8]> {
+    pub fn range(&self, positions: Range<usize>) -> impl DoubleEndedIterator<Item = Element<'_>> {
         match self {
-            List::Small(block) => Either::Left(block.iter().skip(positions.start).take(positions.len())),
+            List::Small(block) => Either::Left(block.range(positions)),
             List::Large(blocks) => Either::Right(blocks.range(positions)),
         }
+        .map(Cell::element)
     }
 
     /// All elements in order.
-    pub fn iter(&self) -> impl DoubleEndedIterator<Item = &[u8]> {
+    pub fn iter(&self) -> impl DoubleEndedIterator<Item = Element<'_>> {
         self.range(0..self.len())
     }
 
@@ -132,8 +137,18 @@ impl List {
 }
 
 /// Whether a block has room for an element.
-fn takes(block: &Packed, element: &[u8]) -> bool {
-    block.is_empty() || block.size() + Packed::size_of(element.len()) <= BLOCK
+fn takes(block: &Packed, element: Cell<'_>) -> bool {
+    block.is_empty() || block.size() + Packed::size_of(element) <= BLOCK
+}
+
+/// Puts an element in the place of those at some positions. None is kept apart, since a long one gets a block of its own.
+fn put(block: &mut Packed, positions: Range<usize>, element: Cell<'_>) {
+    block.splice(positions, &[element], usize::MAX);
+}
+
+fn push(block: &mut Packed, end: End, element: Cell<'_>) {
+    let at = if end == End::Left { 0 } else { block.len() };
+    put(block, at..at, element);
 }
 
 impl From<Packed> for Blocks {
@@ -160,13 +175,11 @@ impl Blocks {
         if end == End::Left { 0 } else { self.blocks.len().saturating_sub(1) }
     }
 
-    fn push(&mut self, end: End, element: &[u8]) {
+    fn push(&mut self, end: End, element: Cell<'_>) {
         if !self.blocks.get(self.block_at(end)).is_some_and(|block| takes(block, element)) {
             self.blocks.insert(if end == End::Left { 0 } else { self.blocks.len() }, Arc::default());
         }
-        self.change(self.block_at(end), |block| {
-            block.insert(if end == End::Left { 0 } else { block.len() }, &[element]);
-        });
+        self.change(self.block_at(end), |block| push(block, end, element));
     }
 
     /// The block of a position and the position in it; behind the last element: in the last block.
@@ -189,29 +202,29 @@ impl Blocks {
         (block, self.blocks.get(block).map_or(0, |block| block.len() - behind))
     }
 
-    fn get(&self, position: usize) -> Option<&[u8]> {
+    fn get(&self, position: usize) -> Option<Cell<'_>> {
         let (block, at) = (position < self.len).then(|| self.locate(position))?;
         self.blocks[block].get(at)
     }
 
-    fn replace(&mut self, position: usize, element: &[u8]) {
+    fn replace(&mut self, position: usize, element: Cell<'_>) {
         let (block, at) = self.locate(position);
-        self.change(block, |block| block.replace(at, element));
+        self.change(block, |block| put(block, at..at + 1, element));
         self.settle(block);
     }
 
-    fn insert(&mut self, position: usize, element: &[u8]) {
+    fn insert(&mut self, position: usize, element: Cell<'_>) {
         if self.blocks.is_empty() {
             self.blocks.push_back(Arc::default());
         }
         let (block, at) = self.locate(position);
-        self.change(block, |block| block.insert(at, &[element]));
+        self.change(block, |block| put(block, at..at, element));
         self.settle(block);
     }
 
     fn remove(&mut self, position: usize) {
         let (block, at) = self.locate(position);
-        self.change(block, |block| block.remove(at));
+        self.change(block, |block| block.remove(at..at + 1));
         self.settle(block);
     }
 
@@ -226,7 +239,7 @@ impl Blocks {
         }
     }
 
-    fn remove_equal(&mut self, element: &[u8], most: usize, end: End) -> usize {
+    fn remove_equal(&mut self, element: Cell<'_>, most: usize, end: End) -> usize {
         let (mut left, mut looked, mut has_emptied) = (most, 0, false);
         while left > 0 && looked < self.blocks.len() {
             let at = if end == End::Left { looked } else { self.blocks.len() - 1 - looked };
@@ -239,7 +252,11 @@ impl Blocks {
             left -= found.len();
             if !found.is_empty() {
                 found.sort_unstable();
-                self.change(at, |block| found.iter().rev().for_each(|position| block.remove(*position)));
+                self.change(at, |block| {
+                    for run in found.chunk_by(|one, next| one + 1 == *next).rev() {
+                        block.remove(run[0]..run[0] + run.len());
+                    }
+                });
             }
             has_emptied |= self.blocks[at].is_empty();
             looked += 1;
@@ -270,7 +287,7 @@ impl Blocks {
             if first >= count {
                 self.drop_block(0);
             } else {
-                self.change(0, |block| *block = block.split_off(first));
+                self.change(0, |block| block.remove(0..first));
             }
             first = first.saturating_sub(count);
         }
@@ -280,7 +297,7 @@ impl Blocks {
             if last >= count {
                 self.drop_block(block);
             } else {
-                self.change(block, |block| _ = block.split_off(count - last));
+                self.change(block, |block| block.remove(count - last..count));
             }
             last = last.saturating_sub(count);
         }
@@ -292,13 +309,13 @@ impl Blocks {
         }
     }
 
-    fn range(&self, positions: Range<usize>) -> impl DoubleEndedIterator<Item = &[u8]> {
+    fn range(&self, positions: Range<usize>) -> impl DoubleEndedIterator<Item = Cell<'_>> {
         let ((first, from), (last, to)) = (self.locate(positions.start), self.locate(positions.end));
         (first..=last).flat_map(move |number| {
             let block = self.blocks.get(number);
             let from = if number == first { from } else { 0 };
             let to = if number == last { to } else { block.map_or(0, |block| block.len()) };
-            block.into_iter().flat_map(move |block| block.iter().skip(from).take(to.saturating_sub(from)))
+            block.into_iter().flat_map(move |block| block.range(from..to))
         })
     }
 }
@@ -307,6 +324,11 @@ impl Blocks {
 const LISTPACK_BYTES: usize = 8192;
 const LISTPACK_HEAD: usize = 7;
 
+/// About the bytes of an element there.
+fn listpack_size(len: usize) -> usize {
+    len + if len < 255 { 2 } else { 10 }
+}
+
 impl Collection for List {
     fn type_name(&self) -> &'static str {
         "list"
@@ -314,8 +336,8 @@ impl Collection for List {
 
     fn encoding(&self) -> &'static str {
         let mut size = LISTPACK_HEAD;
-        let fits = |element: &[u8]| {
-            size += Packed::size_of(element.len());
+        let fits = |element: Element<'_>| {
+            size += listpack_size(element.len());
             size <= LISTPACK_BYTES
         };
         if self.iter().all(fits) { "listpack" } else { "quicklist" }
@@ -332,18 +354,40 @@ impl Collection for List {
         match self {
             List::Small(block) => block.memory(),
             List::Large(blocks) => {
-                size_of::<Blocks>() + blocks.heap + blocks.blocks.capacity() * size_of::<Packed>()
+                let list = granted(blocks.blocks.capacity() * size_of::<Arc<Packed>>());
+                granted(size_of::<Blocks>())
+                    + list
+                    + blocks.blocks.len() * granted_to_arc::<Packed>()
+                    + blocks.heap
             }
         }
     }
 
     fn write(&self, parts: Range<usize>, put: &mut dyn FnMut(&[u8], &[u8])) {
-        self.range(parts).for_each(|element| put(element, b""));
+        self.range(parts).for_each(|element| put(&element, b""));
     }
 
     fn restore(&mut self, element: &[u8], _: &[u8]) -> Result<(), Malformed> {
         self.push(End::Right, element);
         Ok(())
+    }
+
+    fn relocate(&mut self, from: usize, is_loose: &mut IsLoose<'_>) -> Option<usize> {
+        let large = match self {
+            List::Small(block) => {
+                block.relocate(is_loose);
+                return None;
+            }
+            List::Large(large) => large,
+        };
+        relocate_box(large, std::mem::take, is_loose);
+        let (blocks, next) = step(from, large.blocks.len());
+        for block in large.blocks.range_mut(blocks) {
+            if let Some(block) = relocate_arc(block, is_loose) {
+                block.relocate(is_loose);
+            }
+        }
+        next
     }
 }
 
@@ -352,14 +396,15 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::types::examples::assert_survives;
 
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(128))]
         #[test]
-        fn it_is_a_vector_of_byte_strings(steps in proptest::collection::vec((0..9u8, any::<u16>(), 0..6u8, 0..1500usize), 0..300)) {
+        fn it_is_a_vector_of_byte_strings(steps in proptest::collection::vec((0..9u8, any::<u16>(), 0..8u8, 0..3000usize), 0..300)) {
             let (mut list, mut model) = (List::default(), VecDeque::<Vec<u8>>::new());
             for (step, at, byte, length) in steps {
-                let element = vec![byte; length * usize::from(byte / 2)];
+                let element = if byte < 6 { vec![byte; length * usize::from(byte / 2)] } else { (length / 500).pow(9).to_string().into_bytes() };
                 let (at, end) = (at as usize % (model.len() + 1), if at % 2 == 0 { End::Left } else { End::Right });
                 match step {
                     0 | 1 => {
@@ -393,7 +438,7 @@ mod tests {
                         removed.sort_unstable();
                         removed.iter().rev().for_each(|at| _ = model.remove(*at));
                     }
-                    8 if length < 300 => {
+                    8 if length < 600 => {
                         let to = (at + length).min(model.len());
                         list.keep(at..to);
                         model = model.drain(at..to).collect();
@@ -405,11 +450,12 @@ mod tests {
                 let (from, to) = (at.min(model.len()), model.len().min(at + 9));
                 prop_assert!(list.range(from..to).eq(model.range(from..to)));
                 prop_assert!(list.range(from..to).rev().eq(model.range(from..to).rev()));
-                prop_assert_eq!(list.get(at), model.get(at).map(Vec::as_slice));
+                prop_assert_eq!(list.get(at), model.get(at).map(|element| Element::from(&element[..])));
                 if let List::Large(blocks) = &list {
                     prop_assert_eq!(blocks.heap, blocks.blocks.iter().map(|block| block.memory()).sum::<usize>());
                 }
             }
+            assert_survives(&mut list);
         }
     }
 }

@@ -3,11 +3,14 @@
 pub mod collection;
 pub mod consumer_group;
 pub mod document;
-mod fields;
+pub mod element;
+#[cfg(test)]
+pub(crate) mod examples;
 pub mod filter;
 pub mod hash;
 pub mod list;
 pub mod set;
 pub mod sorted_set;
 pub mod stream;
+pub mod stream_block;
 pub mod value;

@@ -5,86 +5,122 @@ use std::ops::Range;
 
 use either::Either;
 use slotcast_base::codec::Malformed;
-use slotcast_wire::number::parse_i64;
 
-use crate::containers::packed::{Packed, same};
+use crate::containers::allocation::granted;
+use crate::containers::cell::Cell;
+use crate::containers::numbers::Numbers;
+use crate::containers::packed::{IN_SMALL, Packed};
 use crate::containers::table::Table;
-use crate::containers::text::Text;
+use crate::memory::loose::{IsLoose, relocate_box};
 use crate::types::collection::Collection;
+use crate::types::element::Element;
 
 /// A set of byte strings.
 #[derive(Clone, Debug)]
 pub enum Set {
+    /// Some hundred whole numbers at most.
+    Numbers(Numbers),
     /// Few members, found by a walk.
     Small(Packed),
     /// Many, or long ones.
-    Large(Box<Table<Text>>),
+    Large(Box<Table<1>>),
 }
 
 impl Default for Set {
     fn default() -> Self {
-        Set::Small(Packed::default())
+        Set::Numbers(Numbers::default())
     }
 }
 
 impl Set {
     /// Where a member is.
-    fn position(&self, member: &[u8]) -> Option<usize> {
+    fn position(&self, member: Cell<'_>) -> Option<usize> {
         match self {
-            Set::Small(packed) => packed.iter().position(|other| same(other, member)),
-            Set::Large(table) => table.find(member),
+            Set::Numbers(numbers) => numbers.find(member.number()?),
+            Set::Small(packed) => packed.find::<1>(member),
+            Set::Large(table) => table.find(member).map(|(position, _)| position),
         }
     }
 
     /// Whether it holds a member.
     pub fn contains(&self, member: &[u8]) -> bool {
-        self.position(member).is_some()
+        self.position(Cell::of(member)).is_some()
     }
 
     /// Adds a member; true if it is new.
     pub fn add(&mut self, member: &[u8]) -> bool {
-        if self.contains(member) {
-            return false;
+        let member = Cell::of(member);
+        let is_new = self.position(member).is_none();
+        if is_new {
+            self.push(member);
         }
-        match self {
-            Set::Small(packed) if packed.takes([member.len()]) => packed.push(member),
-            Set::Small(packed) => {
-                let mut table = Table::default();
-                packed.iter().chain([member]).for_each(|member| table.push(member.into()));
-                *self = Set::Large(Box::new(table));
+        is_new
+    }
+
+    /// Appends a member that is not there yet. A form that does not take it gives way to the next.
+    fn push(&mut self, member: Cell<'_>) {
+        let len = self.len();
+        let mut next = match (&mut *self, member) {
+            (Set::Numbers(numbers), Cell::Number(number)) if len < INTSET_ENTRIES => {
+                return numbers.push(number);
             }
-            Set::Large(table) => table.push(member.into()),
+            (Set::Small(packed), _)
+                if len < LISTPACK_ENTRIES && packed.stays_small(len + 1, member.size()) =>
+            {
+                return packed.splice(len..len, &[member], IN_SMALL);
+            }
+            (Set::Large(table), _) => return table.push([member]),
+            (Set::Numbers(_), _) if len < LISTPACK_ENTRIES => Set::Small(Packed::default()),
+            _ => Set::Large(Box::default()),
+        };
+        for member in self.cells_from(0).chain([member]) {
+            next.push(member);
         }
-        true
+        *self = next;
     }
 
     /// Removes a member; true if it was there.
     pub fn remove(&mut self, member: &[u8]) -> bool {
-        self.position(member).map(|position| self.remove_at(position)).is_some()
+        self.position(Cell::of(member)).map(|position| self.remove_at(position)).is_some()
     }
 
     /// Removes the member at a position, which must be there.
     pub fn remove_at(&mut self, position: usize) {
         match self {
-            Set::Small(packed) => packed.swap_remove(position, 1),
-            Set::Large(table) => _ = table.remove(position),
+            Set::Numbers(numbers) => numbers.swap_remove(position),
+            Set::Small(packed) => packed.swap_remove::<1>(position),
+            Set::Large(table) => table.swap_remove(position),
         }
     }
 
     /// The member at a position.
-    pub fn at(&self, position: usize) -> Option<&[u8]> {
-        match self {
+    pub fn at(&self, position: usize) -> Option<Element<'_>> {
+        let member = match self {
+            Set::Numbers(numbers) => numbers.iter_from(position).next().map(Cell::Number),
             Set::Small(packed) => packed.get(position),
-            Set::Large(table) => table.get(position).map(Text::bytes),
+            Set::Large(table) => (position < table.len()).then(|| table.key(position as u32)),
+        };
+        member.map(Cell::element)
+    }
+
+    fn cells_from(&self, position: usize) -> impl Iterator<Item = Cell<'_>> + Clone {
+        match self {
+            Set::Numbers(numbers) => Either::Left(numbers.iter_from(position).map(Cell::Number)),
+            Set::Small(packed) => Either::Right(Either::Left(packed.iter_from(position))),
+            Set::Large(table) => {
+                Either::Right(Either::Right(table.iter_from(position).map(|[member]| member)))
+            }
         }
     }
 
     /// The members in their order.
-    pub fn iter(&self) -> impl Iterator<Item = &[u8]> + Clone {
-        match self {
-            Set::Small(packed) => Either::Left(packed.iter()),
-            Set::Large(table) => Either::Right(table.iter().map(Text::bytes)),
-        }
+    pub fn iter(&self) -> impl Iterator<Item = Element<'_>> + Clone {
+        self.iter_from(0)
+    }
+
+    /// The same from a position on.
+    pub fn iter_from(&self, position: usize) -> impl Iterator<Item = Element<'_>> + Clone {
+        self.cells_from(position).map(Cell::element)
     }
 }
 
@@ -100,7 +136,8 @@ impl Collection for Set {
     }
 
     fn encoding(&self) -> &'static str {
-        let integers = self.len() <= INTSET_ENTRIES && self.iter().all(|member| parse_i64(member).is_some());
+        let integers =
+            self.len() <= INTSET_ENTRIES && self.cells_from(0).all(|member| member.number().is_some());
         let small =
             self.len() <= LISTPACK_ENTRIES && self.iter().all(|member| member.len() <= LISTPACK_VALUE);
         match (integers, small) {
@@ -112,6 +149,7 @@ impl Collection for Set {
 
     fn len(&self) -> usize {
         match self {
+            Set::Numbers(numbers) => numbers.len(),
             Set::Small(packed) => packed.len(),
             Set::Large(table) => table.len(),
         }
@@ -119,24 +157,30 @@ impl Collection for Set {
 
     fn memory(&self) -> usize {
         match self {
-            Set::Small(packed) => packed.memory(),
-            Set::Large(table) => size_of::<Table<Text>>() + table.memory(),
+            Set::Numbers(Numbers(packed)) | Set::Small(packed) => packed.memory(),
+            Set::Large(table) => granted(size_of::<Table<1>>()) + table.memory(),
         }
     }
 
     fn write(&self, parts: Range<usize>, put: &mut dyn FnMut(&[u8], &[u8])) {
-        match self {
-            Set::Small(packed) => {
-                packed.iter().skip(parts.start).take(parts.len()).for_each(|member| put(member, b""))
-            }
-            Set::Large(table) => {
-                parts.filter_map(|position| table.get(position)).for_each(|member| put(member.bytes(), b""));
-            }
+        for member in self.iter_from(parts.start).take(parts.len()) {
+            put(&member, b"");
         }
     }
 
     fn restore(&mut self, member: &[u8], _: &[u8]) -> Result<(), Malformed> {
         if self.add(member) { Ok(()) } else { Err(Malformed) }
+    }
+
+    fn relocate(&mut self, from: usize, is_loose: &mut IsLoose<'_>) -> Option<usize> {
+        match self {
+            Set::Numbers(Numbers(packed)) | Set::Small(packed) => packed.relocate(is_loose),
+            Set::Large(table) => {
+                relocate_box(table, std::mem::take, is_loose);
+                return table.relocate(from, is_loose);
+            }
+        }
+        None
     }
 }
 
@@ -145,30 +189,40 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::types::examples::{Kinds, assert_survives};
 
     proptest! {
+        #![proptest_config(ProptestConfig::with_cases(64))]
         #[test]
-        fn order_follows_from_what_happened_in_either_form(steps in proptest::collection::vec((any::<bool>(), 0..40u16), 0..400), length in 0..60usize) {
-            let text = |n: u16| format!("{n:0length$}").into_bytes();
-            let (mut set, mut model) = (Set::default(), Vec::<Vec<u8>>::new());
-            let mut large = Set::Large(Box::default());
-            for (add, n) in steps {
-                let member = text(n);
+        fn order_follows_from_what_happened_in_every_form(
+            kinds in Kinds::any(),
+            steps in proptest::collection::vec((0..5u8, 0..1200u16), 0..1500),
+        ) {
+            let mut sets = [Set::default(), Set::Small(Packed::default()), Set::Large(Box::default())];
+            let mut model = Vec::<Vec<u8>>::new();
+            for (step, n) in steps {
+                let member = kinds.text(n);
                 let at = model.iter().position(|other| *other == member);
-                prop_assert_eq!(set.contains(&member), at.is_some());
-                if add {
-                    prop_assert_eq!((set.add(&member), large.add(&member)), (at.is_none(), at.is_none()));
-                    if at.is_none() {
-                        model.push(member);
-                    }
-                } else {
-                    prop_assert_eq!((set.remove(&member), large.remove(&member)), (at.is_some(), at.is_some()));
+                if step == 0 {
                     at.map(|at| model.swap_remove(at));
+                } else if at.is_none() {
+                    model.push(member.clone());
                 }
-                prop_assert!(set.iter().eq(model.iter().map(Vec::as_slice)));
-                prop_assert!(large.iter().eq(model.iter().map(Vec::as_slice)));
+                for set in &mut sets {
+                    prop_assert_eq!(set.contains(&member), at.is_some());
+                    let did = if step == 0 { set.remove(&member) } else { set.add(&member) };
+                    prop_assert_eq!(did, at.is_some() == (step == 0));
+                    let at = at.unwrap_or(usize::from(n));
+                    prop_assert_eq!(set.at(at), model.get(at).map(|member| Element::from(&member[..])));
+                }
             }
-            prop_assert_eq!(set.len(), model.len());
+            prop_assert!(sets.iter().all(|set| set.encoding() == sets[0].encoding()));
+            for set in &mut sets {
+                prop_assert!(set.iter().eq(&model) && set.len() == model.len());
+                assert_survives(set);
+                prop_assert!(model.iter().all(|member| set.remove(member)));
+                prop_assert!(set.is_empty() && set.memory() < 1024, "{}", set.memory());
+            }
         }
     }
 
@@ -177,8 +231,10 @@ mod tests {
         let mut set = Set::default();
         (0..100_000u32).for_each(|n| assert!(set.add(n.to_string().as_bytes())));
         assert!((0..100_000u32).all(|n| set.contains(n.to_string().as_bytes())));
-        assert!(set.memory() < 6_000_000, "{}", set.memory());
-        (0..100_000u32).rev().step_by(2).for_each(|n| assert!(set.remove(n.to_string().as_bytes())));
-        (0..100_000u32).for_each(|n| assert_eq!(set.contains(n.to_string().as_bytes()), n % 2 == 0));
+        assert!(set.memory() < 1_600_000, "{}", set.memory());
+        let goes = |n: &u32| !n.is_multiple_of(20);
+        (0..100_000u32).rev().filter(goes).for_each(|n| assert!(set.remove(n.to_string().as_bytes())));
+        (0..100_000u32).for_each(|n| assert_eq!(set.contains(n.to_string().as_bytes()), !goes(&n)));
+        assert!(set.memory() < 200_000, "{}", set.memory());
     }
 }

@@ -6,14 +6,19 @@ use std::ops::Range;
 use either::Either;
 use slotcast_base::codec::{Malformed, take};
 
-use crate::containers::packed::{Packed, same};
-use crate::containers::ranking::{Ranking, compare};
+use crate::containers::allocation::granted;
+use crate::containers::cell::Cell;
+use crate::containers::packed::{IN_SMALL, Packed};
+use crate::containers::ranking::Ranking;
+use crate::containers::scored::{self, EACH, Scored};
+use crate::memory::loose::{IsLoose, relocate_box};
 use crate::types::collection::Collection;
+use crate::types::element::Element;
 
 /// Members with scores.
 #[derive(Clone, Debug)]
 pub enum SortedSet {
-    /// Few members, in order, found by a walk: each element is a score and the member.
+    /// Few members, in order, found by a walk.
     Small(Packed),
     /// Many, or long ones.
     Large(Box<Ranking>),
@@ -25,67 +30,12 @@ impl Default for SortedSet {
     }
 }
 
-/// The largest score that is one byte in front of its member. A greater byte says how many of a float's bytes follow, the highest
-/// first; the others are 0, as most are in whole numbers.
-const ONE_BYTE: u8 = 247;
-
-/// A score as it stands in front of its member: bytes, and how many of them.
-fn short(score: f64) -> ([u8; 9], usize) {
-    let mut bytes = [0; 9];
-    if f64::from(score as u8).to_bits() == score.to_bits() && score as u8 <= ONE_BYTE {
-        bytes[0] = score as u8;
-        return (bytes, 1);
-    }
-    let count = 8 - score.to_bits().trailing_zeros() as usize / 8;
-    bytes[0] = ONE_BYTE + count as u8;
-    bytes[1..].copy_from_slice(&score.to_bits().to_be_bytes());
-    (bytes, 1 + count)
-}
-
-/// The bytes that follow the first of a score, and the member.
-fn parts(element: &[u8]) -> (u8, &[u8], &[u8]) {
-    let (first, rest) = element.split_first().unwrap_or((&0, b""));
-    let (score, member) = rest.split_at(first.saturating_sub(ONE_BYTE).into());
-    (*first, score, member)
-}
-
-fn entry(element: &[u8]) -> (&[u8], f64) {
-    let (first, score, member) = parts(element);
-    if score.is_empty() {
-        return (member, first.into());
-    }
-    let bits = score.iter().fold(0, |bits, byte| bits << 8 | u64::from(*byte));
-    (member, f64::from_bits(bits << (64 - 8 * score.len())))
-}
-
-/// Sets a score, which `bytes` are the short form of; the old one.
-fn set_packed(packed: &mut Packed, member: &[u8], score: f64, bytes: &[u8]) -> Option<f64> {
-    // In one walk: where the member is, and how many others come before it from now on.
-    let (mut found, mut before) = (None, 0);
-    for (at, (other, than)) in packed.iter().map(entry).enumerate() {
-        if same(other, member) {
-            found = Some((at, than));
-        } else if compare((than, other), (score, member)).is_lt() {
-            before += 1;
-        } else if found.is_some() {
-            break;
-        }
-    }
-    match found {
-        Some((_, old)) if old == score => return Some(old),
-        Some((at, _)) => packed.remove(at),
-        None => {}
-    }
-    packed.insert(before, &[bytes, member]);
-    found.map(|(_, old)| old)
-}
-
 impl SortedSet {
     /// A member's score.
     pub fn score(&self, member: &[u8]) -> Option<f64> {
         match self {
             SortedSet::Small(packed) => {
-                packed.iter().find(|element| same(parts(element).2, member)).map(|element| entry(element).1)
+                Some(scored::at(packed, packed.find::<EACH>(Cell::of(member))?).score)
             }
             SortedSet::Large(ranking) => ranking.score(member),
         }
@@ -94,16 +44,21 @@ impl SortedSet {
     /// Sets a member's score, which is not NaN; the old one.
     pub fn set(&mut self, member: &[u8], score: f64) -> Option<f64> {
         if let SortedSet::Small(packed) = self {
-            let (bytes, count) = short(score);
-            if packed.takes([count + member.len()]) {
-                return set_packed(packed, member, score, &bytes[..count]);
+            let cell = Cell::of(member);
+            let found = packed.find::<EACH>(cell).map(|at| (at, scored::at(packed, at).score));
+            let len = scored::len(packed) + 1;
+            match found {
+                Some((_, old)) if old == score => return Some(old),
+                Some((at, _)) => scored::remove(packed, at),
+                None if len <= LISTPACK_ENTRIES && packed.stays_small(len, cell.size()) => {}
+                None => {
+                    self.enlarge();
+                    return self.set(member, score);
+                }
             }
-            if packed.iter().map(entry).any(|known| known == (member, score)) {
-                return Some(score);
-            }
-            let mut ranking = Ranking::default();
-            packed.iter().map(entry).for_each(|(member, score)| ranking.insert(member, score));
-            *self = SortedSet::Large(Box::new(ranking));
+            let at = scored::count_while(packed, |other| other.is_before(member, score));
+            scored::insert(packed, at, Scored { member: cell, score }, IN_SMALL);
+            return found.map(|(_, old)| old);
         }
         let SortedSet::Large(ranking) = self else { return None };
         let old = ranking.score(member);
@@ -117,13 +72,24 @@ impl SortedSet {
         old
     }
 
+    /// Gives it the large form, which it then keeps.
+    pub fn enlarge(&mut self) {
+        if let SortedSet::Small(_) = self {
+            let mut ranking = Ranking::default();
+            for (member, score) in self.iter() {
+                ranking.insert(&member, score);
+            }
+            *self = SortedSet::Large(Box::new(ranking));
+        }
+    }
+
     /// Removes a member; its score.
     pub fn remove(&mut self, member: &[u8]) -> Option<f64> {
         match self {
             SortedSet::Small(packed) => {
-                let found = packed.iter().enumerate().find(|(_, element)| same(parts(element).2, member));
-                let (at, score) = found.map(|(at, element)| (at, entry(element).1))?;
-                packed.remove(at);
+                let at = packed.find::<EACH>(Cell::of(member))?;
+                let score = scored::at(packed, at).score;
+                scored::remove(packed, at);
                 Some(score)
             }
             SortedSet::Large(ranking) => {
@@ -134,34 +100,45 @@ impl SortedSet {
         }
     }
 
-    /// How many entries come before the first that `before` denies; it must be true for a beginning of the order.
-    pub fn count_while(&self, before: impl Fn(f64, &[u8]) -> bool) -> usize {
+    fn count_while(
+        &self,
+        by_score: impl Fn(f64) -> Option<bool>,
+        before: impl Fn(Scored<'_>) -> bool,
+    ) -> usize {
         match self {
-            SortedSet::Small(packed) => {
-                packed.iter().map(entry).take_while(|(member, score)| before(*score, member)).count()
-            }
-            SortedSet::Large(ranking) => ranking.count_while(before),
+            SortedSet::Small(packed) => scored::count_while(packed, before),
+            SortedSet::Large(ranking) => ranking.count_while(by_score, before),
         }
+    }
+
+    /// How many entries come before the first whose score `before` denies; it must be true for a beginning of the order.
+    pub fn count_scores(&self, before: impl Fn(f64) -> bool) -> usize {
+        self.count_while(|score| Some(before(score)), |entry| before(entry.score))
+    }
+
+    /// The same by their members.
+    pub fn count_members(&self, before: impl Fn(&[u8]) -> bool) -> usize {
+        self.count_while(|_| None, |entry| before(&entry.member.element()))
     }
 
     /// A member's rank.
     pub fn rank(&self, member: &[u8]) -> Option<usize> {
         let score = self.score(member)?;
-        Some(self.count_while(|other, than| compare((other, than), (score, member)).is_lt()))
+        let by_score = |other| (other != score).then_some(other < score);
+        Some(self.count_while(by_score, |other| other.is_before(member, score)))
     }
 
     /// The entries at some ranks, from both ends.
-    pub fn range(&self, ranks: Range<usize>) -> impl DoubleEndedIterator<Item = (&[u8], f64)> {
+    pub fn range(&self, ranks: Range<usize>) -> impl DoubleEndedIterator<Item = (Element<'_>, f64)> {
         match self {
-            SortedSet::Small(packed) => {
-                Either::Left(packed.iter().skip(ranks.start).take(ranks.len()).map(entry))
-            }
+            SortedSet::Small(packed) => Either::Left(scored::range(packed, ranks)),
             SortedSet::Large(ranking) => Either::Right(ranking.range(ranks)),
         }
+        .map(Scored::entry)
     }
 
     /// All entries in order.
-    pub fn iter(&self) -> impl DoubleEndedIterator<Item = (&[u8], f64)> {
+    pub fn iter(&self) -> impl DoubleEndedIterator<Item = (Element<'_>, f64)> {
         self.range(0..self.len())
     }
 }
@@ -183,7 +160,7 @@ impl Collection for SortedSet {
 
     fn len(&self) -> usize {
         match self {
-            SortedSet::Small(packed) => packed.len(),
+            SortedSet::Small(packed) => scored::len(packed),
             SortedSet::Large(ranking) => ranking.len(),
         }
     }
@@ -191,17 +168,28 @@ impl Collection for SortedSet {
     fn memory(&self) -> usize {
         match self {
             SortedSet::Small(packed) => packed.memory(),
-            SortedSet::Large(ranking) => size_of::<Ranking>() + ranking.memory(),
+            SortedSet::Large(ranking) => granted(size_of::<Ranking>()) + ranking.memory(),
         }
     }
 
     fn write(&self, parts: Range<usize>, put: &mut dyn FnMut(&[u8], &[u8])) {
-        self.range(parts).for_each(|(member, score)| put(member, &score.to_le_bytes()));
+        self.range(parts).for_each(|(member, score)| put(&member, &score.to_le_bytes()));
     }
 
     fn restore(&mut self, member: &[u8], mut score: &[u8]) -> Result<(), Malformed> {
         let score = f64::from_le_bytes(take(&mut score)?);
         if !score.is_nan() && self.set(member, score).is_none() { Ok(()) } else { Err(Malformed) }
+    }
+
+    fn relocate(&mut self, from: usize, is_loose: &mut IsLoose<'_>) -> Option<usize> {
+        match self {
+            SortedSet::Small(packed) => packed.relocate(is_loose),
+            SortedSet::Large(ranking) => {
+                relocate_box(ranking, std::mem::take, is_loose);
+                return ranking.relocate(from, is_loose);
+            }
+        }
+        None
     }
 }
 
@@ -210,70 +198,46 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::types::examples::{Kinds, assert_survives};
 
     #[test]
-    fn a_score_is_kept_exactly_in_few_bytes() {
-        let exact = |score: f64| {
-            let (bytes, count) = short(score);
-            let element = [&bytes[..count], b"member"].concat();
-            let (member, kept) = entry(&element);
-            assert!(member == b"member" && kept.to_bits() == score.to_bits(), "{score}");
-            count
-        };
-        assert!(
-            [0.0, 1.0, 247.0].map(exact) == [1; 3]
-                && [-0.0, 248.0, -1.0].iter().all(|score| exact(*score) <= 3)
-        );
-        let others = [
-            0.1,
-            1e300,
-            f64::MIN_POSITIVE,
-            f64::from_bits(1),
-            f64::INFINITY,
-            f64::NEG_INFINITY,
-            1_700_000_000.0,
-        ];
-        assert!(others.iter().all(|score| exact(*score) <= 9));
-    }
-
-    #[test]
-    fn a_score_that_stays_changes_nothing_in_a_full_small_set() {
+    fn a_full_small_set_stays_small_when_a_score_changes() {
         let mut set = SortedSet::default();
-        let is_small = |set: &SortedSet| matches!(set, SortedSet::Small(_));
-        let last = (0..).find(|n: &u32| {
-            let before = set.clone();
-            set.set(&n.to_be_bytes(), 1.0);
-            if !is_small(&set) {
-                set = before;
-            }
-            set.score(&n.to_be_bytes()).is_none()
-        });
-        assert!(last.is_some_and(|last| last > 1));
-        assert_eq!((set.set(&0_u32.to_be_bytes(), 1.0), is_small(&set)), (Some(1.0), true));
+        for member in 0..LISTPACK_ENTRIES {
+            set.set(format!("member:{member}").as_bytes(), 1.0);
+        }
+        assert_eq!(set.set(b"member:0", 2.0), Some(1.0));
+        assert!(matches!(set, SortedSet::Small(_)));
+        assert_eq!(set.set(b"further", 2.0), None);
+        assert!(matches!(set, SortedSet::Large(_)));
     }
 
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(64))]
         #[test]
-        fn it_is_sorted_and_ranks_are_right_in_either_form(steps in proptest::collection::vec((0..4u8, 0..600u16, -5..5i8), 0..1500)) {
+        fn it_is_sorted_and_ranks_are_right_in_either_form(
+            kinds in Kinds::any(),
+            steps in proptest::collection::vec((0..4u8, 0..600u16, -5..5i8), 0..1500),
+        ) {
             let mut sets = [SortedSet::default(), SortedSet::Large(Box::default())];
             let mut model = Vec::<(f64, Vec<u8>)>::new();
             for (step, member, score) in steps {
-                let (member, score) = (member.to_string().into_bytes(), f64::from(score) / 2.0);
+                let (member, score) = (kinds.text(member), f64::from(score) / 2.0);
                 let at = model.iter().position(|(_, other)| *other == member);
                 let old = at.map(|at| model.remove(at).0);
                 if step > 0 {
-                    let at = model.partition_point(|(other, than)| compare((*other, than), (score, &member)).is_lt());
+                    let at = model.partition_point(|(other, than)| (*other, than) < (score, &member));
                     model.insert(at, (score, member.clone()));
                 }
                 for set in &mut sets {
                     let was = if step > 0 { set.set(&member, score) } else { set.remove(&member) };
                     prop_assert_eq!(was, old);
                     prop_assert_eq!(set.rank(&member), model.iter().position(|(_, other)| *other == member));
+                    prop_assert_eq!(set.count_scores(|other| other <= score), model.partition_point(|(other, _)| *other <= score));
                 }
             }
-            for set in &sets {
-                let all = || model.iter().map(|(score, member)| (&member[..], *score));
+            for set in &mut sets {
+                let all = || model.iter().map(|(score, member)| (Element::from(&member[..]), *score));
                 prop_assert!(set.iter().eq(all()));
                 prop_assert!(set.iter().rev().eq(all().rev()));
                 for at in (0..model.len()).step_by(7) {
@@ -281,6 +245,11 @@ mod tests {
                     prop_assert!(set.range(at..at).eq([]));
                 }
                 prop_assert_eq!(set.len(), model.len());
+                assert_survives(set);
+                for (nth, (score, member)) in model.iter().step_by(2).chain(model.iter().skip(1).step_by(2)).enumerate() {
+                    prop_assert_eq!((set.remove(member), set.len()), (Some(*score), model.len() - nth - 1));
+                }
+                prop_assert!(set.memory() < 1024, "{}", set.memory());
             }
         }
     }

@@ -1,31 +1,25 @@
 //! The stream type: entries in the order of their ids, and groups of consumers that share them (`consumer_group`).
 //!
-//! Entries lie one behind the other in blocks of about 2 KB, each block in a sorted map under the id of its first entry. Most
-//! entries of a stream have the same fields, so a block keeps the names of its first entry, and others with the same names
-//! hold values only. Where one block ends and the next begins depends on a copy's own past and shows nowhere.
+//! Entries lie one behind the other in blocks (`stream_block`), each block in a sorted map under the id of its first entry.
+//! Where one block ends and the next begins depends on a copy's own past and shows nowhere.
 //!
 //! A stream stays when its last entry goes, as its last id and its groups do.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
-use std::iter;
 use std::ops::Range;
 use std::sync::Arc;
 
-use slotcast_base::codec::{
-    Malformed, put_short, put_short_bytes, read_short, read_short_bytes, short_len, take,
-};
+use slotcast_base::codec::{Malformed, put_short, put_short_bytes, read_short, read_short_bytes, take};
 use slotcast_base::id::StreamId;
 use slotcast_base::time::Millis;
 
+use crate::containers::allocation::{granted, relocate_arc};
 use crate::containers::paged::Paged;
+use crate::memory::loose::{IsLoose, relocate_box};
 use crate::types::collection::Collection;
 use crate::types::consumer_group::{Activity, Group};
-
-/// Bytes of a block, unless a single entry is larger.
-const BLOCK_BYTES: usize = 2048;
-/// What a block costs besides its bytes.
-const BLOCK_COST: usize = size_of::<(StreamId, Block)>() + 32;
+use crate::types::stream_block::{Block, Entry};
 
 /// See the module's documentation. One pointer: most values are no streams.
 #[derive(Clone, Debug, Default)]
@@ -73,94 +67,6 @@ pub enum References {
     Respect,
 }
 
-/// One entry.
-#[derive(Clone, Copy, Debug)]
-pub struct Entry<'a> {
-    /// Its place.
-    pub id: StreamId,
-    len: usize,
-    /// The names of its fields, if they don't stand before their values.
-    names: Option<&'a [u8]>,
-    rest: &'a [u8],
-}
-
-#[derive(Clone, Debug, Default)]
-struct Block {
-    len: usize,
-    names: Vec<u8>,
-    bytes: Vec<u8>,
-}
-
-/// The next byte string of those that this module has written.
-fn next<'a>(from: &mut &'a [u8]) -> &'a [u8] {
-    read_short_bytes(from).unwrap_or_default()
-}
-
-impl<'a> Entry<'a> {
-    /// Names and values, in the order in which they were given.
-    pub fn fields(self) -> impl ExactSizeIterator<Item = (&'a [u8], &'a [u8])> {
-        let Entry { len, mut names, mut rest, .. } = self;
-        (0..len).map(move |_| {
-            let name = names.as_mut().map_or_else(|| next(&mut rest), next);
-            (name, next(&mut rest))
-        })
-    }
-
-    /// `first`: the id under which its block lies.
-    fn read(from: &mut &'a [u8], first: StreamId, names: &'a [u8]) -> Option<Self> {
-        let ms = first.ms.wrapping_add(read_short(from).ok()?);
-        let id = StreamId { ms, seq: read_short(from).ok()? };
-        let shape = read_short(from).ok()?;
-        let names = (shape % 2 == 1).then_some(names);
-        Some(Self { id, len: (shape / 2) as usize, names, rest: read_short_bytes(from).ok()? })
-    }
-}
-
-impl Block {
-    fn memory(&self) -> usize {
-        BLOCK_COST + self.names.capacity() + self.bytes.capacity()
-    }
-
-    fn push<'a>(
-        &mut self,
-        first: StreamId,
-        id: StreamId,
-        fields: impl Iterator<Item = (&'a [u8], &'a [u8])> + Clone,
-    ) {
-        if self.len == 0 {
-            fields.clone().for_each(|(name, _)| put_short_bytes(&mut self.names, name));
-        }
-        let mut names = &self.names[..];
-        let same = fields.clone().all(|(name, _)| next(&mut names) == name) && names.is_empty();
-        let size = |bytes: &[u8]| short_len(bytes.len() as u64) + bytes.len();
-        let (mut count, mut bytes) = (0, 0);
-        for (name, value) in fields.clone() {
-            count += 1;
-            bytes += size(value) + if same { 0 } else { size(name) };
-        }
-        put_short(&mut self.bytes, id.ms - first.ms);
-        put_short(&mut self.bytes, id.seq);
-        put_short(&mut self.bytes, count * 2 + u64::from(same));
-        put_short(&mut self.bytes, bytes as u64);
-        for (name, value) in fields {
-            if !same {
-                put_short_bytes(&mut self.bytes, name);
-            }
-            put_short_bytes(&mut self.bytes, value);
-        }
-        self.len += 1;
-    }
-
-    /// Its entries, each with where it ends.
-    fn entries(&self, first: StreamId) -> impl Iterator<Item = (usize, Entry<'_>)> {
-        let mut from = &self.bytes[..];
-        iter::from_fn(move || {
-            let entry = Entry::read(&mut from, first, &self.names)?;
-            Some((self.bytes.len() - from.len(), entry))
-        })
-    }
-}
-
 impl Stream {
     /// What it remembers.
     pub fn marks(&self) -> Marks {
@@ -189,7 +95,8 @@ impl Stream {
 
     /// The newest entry.
     pub fn last(&self) -> Option<Entry<'_>> {
-        self.range_back(StreamId::MIN, StreamId::MAX).next()
+        let (first, block) = self.0.blocks.iter().next_back()?;
+        block.entries(*first).last().map(|(_, entry)| entry)
     }
 
     /// Whether there is an entry with this id.
@@ -221,24 +128,16 @@ impl Stream {
     /// Adds an entry; its id is greater than the last.
     pub fn append<'a>(&mut self, id: StreamId, fields: impl Iterator<Item = (&'a [u8], &'a [u8])> + Clone) {
         let State { blocks, len, memory, marks, .. } = &mut *self.0;
-        let bytes: usize = fields.clone().map(|(_, value)| value.len()).sum();
-        match blocks.last_mut() {
-            Some((&first, block)) if block.bytes.len() + bytes <= BLOCK_BYTES => {
-                *memory -= block.memory();
-                Arc::make_mut(block).push(first, id, fields);
-                *memory += block.memory();
-            }
-            full => {
-                if let Some((_, full)) = full {
-                    *memory -= full.memory();
-                    Arc::make_mut(full).bytes.shrink_to_fit();
-                    *memory += full.memory();
-                }
-                let mut block = Block::default();
-                block.push(id, id, fields);
-                *memory += block.memory();
-                blocks.insert(id, Arc::new(block));
-            }
+        let mut has_room = false;
+        if let Some((&first, block)) = blocks.last_mut() {
+            *memory -= block.memory();
+            has_room = Block::push(block, first, id, fields.clone());
+            *memory += block.memory();
+        }
+        if !has_room {
+            let block = Block::of(id, fields);
+            *memory += block.memory();
+            blocks.insert(id, Arc::new(block));
         }
         *len += 1;
         (marks.last, marks.added) = (id, marks.added + 1);
@@ -339,12 +238,10 @@ impl Stream {
         let Some((_, block)) = blocks.find_mut(&first) else { return };
         *len -= count;
         *memory -= block.memory();
-        if block.len == count {
+        if block.len() == count {
             blocks.remove(&first);
         } else {
-            let block = Arc::make_mut(block);
-            block.len -= count;
-            block.bytes.drain(bytes);
+            Arc::make_mut(block).cut(bytes, count);
             *memory += block.memory();
         }
     }
@@ -451,7 +348,7 @@ impl Collection for Stream {
     }
 
     fn memory(&self) -> usize {
-        size_of::<State>() + self.0.memory
+        granted(size_of::<State>()) + self.0.memory
     }
 
     fn parts(&self) -> usize {
@@ -480,8 +377,8 @@ impl Collection for Stream {
             put_short(one, added);
         });
         let mut blocks = self.0.blocks.iter().peekable();
-        while let Some((_, block)) = blocks.next_if(|(_, block)| at.get() + block.len <= parts.start) {
-            at.set(at.get() + block.len);
+        while let Some((_, block)) = blocks.next_if(|(_, block)| at.get() + block.len() <= parts.start) {
+            at.set(at.get() + block.len());
         }
         for (_, entry) in blocks.flat_map(|(first, block)| block.entries(*first)) {
             if at.get() >= parts.end {
@@ -490,8 +387,10 @@ impl Collection for Stream {
             part(&|one, other| {
                 one.push(ENTRY);
                 put_ids(one, [entry.id]);
-                let strings = entry.fields().flat_map(|(name, value)| [name, value]);
-                strings.for_each(|string| put_short_bytes(other, string));
+                for (name, value) in entry.fields() {
+                    put_short_bytes(other, name);
+                    put_short_bytes(other, &value);
+                }
             });
         }
         for (name, group) in self.groups() {
@@ -525,6 +424,16 @@ impl Collection for Stream {
                 });
             }
         }
+    }
+
+    /// Of its entries. What groups keep is small, and comes and goes.
+    fn relocate(&mut self, from: usize, is_loose: &mut IsLoose<'_>) -> Option<usize> {
+        relocate_box(&mut self.0, std::mem::take, is_loose);
+        self.0.blocks.relocate(from, is_loose, |block, is_loose| {
+            if let Some(block) = relocate_arc(block, is_loose) {
+                block.relocate(is_loose);
+            }
+        })
     }
 
     fn restore(&mut self, one: &[u8], other: &[u8]) -> Result<(), Malformed> {
@@ -616,7 +525,7 @@ mod tests {
         }
         assert_eq!(stream.len(), left.len());
         let entry = stream.range(id(95), id(95)).next().unwrap();
-        assert_eq!(entry.fields().collect::<Vec<_>>(), [(&b"n"[..], &[b'x'; 5][..]), (b"other", b"1")]);
+        assert!(entry.fields().eq([(&b"n"[..], b"xxxxx"[..].into()), (b"other", b"1"[..].into())]));
     }
 
     #[test]

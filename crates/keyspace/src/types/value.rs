@@ -16,11 +16,12 @@ use either::Either;
 use slotcast_base::version::understood;
 use typed_arena::Arena;
 
+use crate::containers::allocation::granted;
+use crate::containers::numbers::Numbers;
 use crate::containers::packed::Packed;
 use crate::memory::discard::discard;
 use crate::types::collection::Collection;
 use crate::types::document::root::Document;
-use crate::types::fields::Fields;
 use crate::types::filter::Filter;
 use crate::types::hash::Hash;
 use crate::types::list::List;
@@ -159,10 +160,12 @@ impl Shelf {
 
 /// Collections that are packed as a whole can lie in their record.
 impl Value {
-    /// Its type's number and its elements, if they are packed.
+    /// The number of its form, from 1 to 31 and for memory only, and its elements, if they are packed.
     pub fn packed(&self) -> Option<(u8, &Packed)> {
         match self {
-            Value::Hash(Hash::Plain(Fields::Small(packed))) => Some((1, packed)),
+            Value::Hash(Hash::Small(packed)) => Some((1, packed)),
+            Value::Hash(Hash::Dated(packed)) => Some((2, packed)),
+            Value::Set(Set::Numbers(Numbers(packed))) => Some((3, packed)),
             Value::Set(Set::Small(packed)) => Some((4, packed)),
             Value::List(List::Small(packed)) => Some((5, packed)),
             Value::Document(document) => Some((8, document.packed()?)),
@@ -174,7 +177,9 @@ impl Value {
     /// The value that `packed` gave this of.
     pub fn unpack(number: u8, packed: Packed) -> Value {
         match number {
-            1 => Value::Hash(Hash::Plain(Fields::Small(packed))),
+            1 => Value::Hash(Hash::Small(packed)),
+            2 => Value::Hash(Hash::Dated(packed)),
+            3 => Value::Set(Set::Numbers(Numbers(packed))),
             4 => Value::Set(Set::Small(packed)),
             5 => Value::List(List::Small(packed)),
             8 => Value::Document(Document::unpack(packed)),
@@ -198,7 +203,7 @@ impl Value {
             Value::Bytes(bytes) => bytes.capacity(),
             _ => self.collection().map_or(0, |(_, collection)| collection.memory()),
         };
-        size_of::<Value>() + own
+        granted(size_of::<Value>()) + own
     }
 
     /// Whether the key should go, since nothing is left in it (Redis removes empty aggregates).

@@ -48,7 +48,7 @@ impl<'a> Outgoing<'a> {
         let last_field = match &self.content.last {
             ValueRef::Collection(value) if self.content.is_in_memory() => match &**value {
                 Value::Hash(hash) => {
-                    hash.iter(0).try_fold(0, |last, (field, _)| Some(hash.deadline(field)?.max(last)))
+                    hash.iter(0).try_fold(0, |last, (field, _)| Some(hash.deadline(&field)?.max(last)))
                 }
                 _ => None,
             },

@@ -4,6 +4,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::types::hash::Hash;
+use crate::types::value::Typed;
 
 #[test]
 fn an_inline_record_keeps_what_it_was_given() {
@@ -11,13 +12,8 @@ fn an_inline_record_keeps_what_it_was_given() {
     assert_eq!(record.key(), b"key");
     assert!(matches!(record.value(), ValueRef::Bytes(b"value")));
     assert_eq!(record.expires_at(), Some(7));
-    assert_eq!(record.memory(), 16 + 8 + 3 + 5);
-}
-
-#[test]
-fn memory_is_what_the_allocator_gives() {
-    let sizes = [1, 17, 64, 65, 113, 199, 1000, 5121, 10_000];
-    assert_eq!(sizes.map(granted), [16, 32, 64, 80, 128, 224, 1024, 6144, 10_240]);
+    assert_eq!(record.memory(), 32);
+    assert_eq!(Record::inline(b"user:1234567", b"123456", None).memory(), 32);
 }
 
 #[test]
@@ -52,6 +48,55 @@ fn a_use_leaves_the_rest_of_the_header_and_keys_of_any_length_fit() {
             assert!(record.key() == key && record.string() == Some(b"v"));
         }
     }
+}
+
+#[test]
+fn values_of_any_length_fit_under_keys_of_any_length() {
+    for (key, value) in [0, 1, LONG_KEY]
+        .map(|key| [0, LONG_VALUE - 1, LONG_VALUE, 1 << 20].map(|value| (key, value)))
+        .concat()
+    {
+        let (key, value) = (vec![b'k'; key], vec![b'v'; value]);
+        for deadline in [None, Some(u64::MAX - 1)] {
+            let mut record = Record::inline(&key, &vec![0; value.len()], deadline);
+            record.set_version(u32::MAX);
+            assert!(record.overwrite(&value));
+            assert!(
+                record.key() == key && record.string() == Some(&value) && record.expires_at() == deadline
+            );
+            assert!(record.memory() >= HEADER + key.len() + value.len());
+        }
+    }
+}
+
+#[test]
+fn a_collection_leaves_its_record_and_returns_with_its_deadlines() {
+    let mut record = Record::of(b"key", Value::Hash(Hash::default()), None);
+    record.set_version(9);
+    let edit = |record: &mut Record, change: &dyn Fn(&mut Hash)| {
+        record.edit(|value| Hash::of_mut(value).map(change))
+    };
+    let mut places = Vec::new();
+    for field in 0..200u8 {
+        edit(&mut record, &|hash| {
+            _ = hash.set_dated(&[field], b"value", 0, |_| Some(1000 + u64::from(field)))
+        });
+        places.push(record.is_boxed());
+        assert_eq!([record.lasts_until(), record.copy_under(b"other").lasts_until()], [Some(1000); 2]);
+    }
+    for field in 0..199u8 {
+        edit(&mut record, &|hash| _ = hash.remove(&[field], 0));
+        places.push(record.is_boxed());
+        assert_eq!(
+            (record.lasts_until(), record.lapsed_elements(2000)),
+            (Some(1001 + u64::from(field)), 199 - usize::from(field))
+        );
+    }
+    places.dedup();
+    assert_eq!((places, record.version()), (vec![false, true, false], 9));
+    assert!(record.is_lapsed(1199) && !record.is_lapsed(1198));
+    edit(&mut record, &|hash| hash.date(&[199], None));
+    assert!(!record.is_volatile());
 }
 
 #[test]
@@ -96,7 +141,7 @@ proptest! {
             prop_assert_eq!((record.version(), record.last_use()), (9, LastUse(77)));
             match record.value() {
                 ValueRef::Bytes(bytes) => prop_assert_eq!(bytes, &value[..]),
-                boxed => prop_assert_eq!(boxed.of::<Hash>().and_then(|hash| hash.get(b"f", 0)), Some(&value[..])),
+                boxed => prop_assert_eq!(boxed.of::<Hash>().and_then(|hash| hash.get(b"f", 0)), Some(value[..].into())),
             }
         }
     }

@@ -102,8 +102,9 @@ fn fill_filter(staging: &mut dyn Sink, filter: &Filter) -> Result<(), Failure> {
 fn add_fields(staging: &mut dyn Sink, hash: &Hash) -> Result<(), Failure> {
     add(staging, "HSET", hash.iter(0).map(|(field, value)| [field, value]))?;
     let mut deadlines =
-        hash.iter(0).filter_map(|(field, _)| Some((field, hash.deadline(field)?.to_string())));
-    deadlines.try_for_each(|(field, at)| staging.push("HPEXPIREAT", &[at.as_bytes(), b"FIELDS", b"1", field]))
+        hash.iter(0).filter_map(|(field, _)| Some((field, hash.deadline(&field)?.to_string())));
+    deadlines
+        .try_for_each(|(field, at)| staging.push("HPEXPIREAT", &[at.as_bytes(), b"FIELDS", b"1", &field]))
 }
 
 /// Spreads elements over as many commands as it takes.

@@ -35,9 +35,10 @@ pub(super) fn fill(staging: &mut dyn Sink, content: &Content<'_>, last: &Stream)
             while let Some(removed) = claims.next_if(|claims| claims[0].id < entry.id) {
                 claim_removed(staging, removed, has_entries)?;
             }
-            let (id, fields) = (entry.id.to_string(), entry.fields().flat_map(|(name, value)| [name, value]));
+            let id = entry.id.to_string();
+            let fields = Vec::from_iter(entry.fields());
             let mut words = vec![id.as_bytes()];
-            fields.for_each(|word| words.push(word));
+            words.extend(fields.iter().flat_map(|(name, value)| [*name, value]));
             staging.push("XADD", &words)?;
             has_entries = true;
             claim(staging, claims.next_if(|claims| claims[0].id == entry.id).unwrap_or_default())

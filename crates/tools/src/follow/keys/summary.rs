@@ -131,7 +131,7 @@ fn unordered_aspects(value: &Value, now: Millis) -> Vec<Aspect> {
             aspect("values of fields", hash.iter(now)),
             aspect(
                 "deadlines of fields",
-                hash.iter(now).filter_map(|(field, _)| Some((field, hash.deadline(field)?))),
+                hash.iter(now).filter_map(|(field, _)| Some((field, hash.deadline(&field)?))),
             ),
         ],
         Value::Stream(stream) => {
