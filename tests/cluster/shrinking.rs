@@ -42,10 +42,12 @@ fn a_brief_peak_is_replayed_neither_after_a_stop_nor_twice_after_a_crash() {
     let mut cluster = Cluster::of(1, "shrinking-peak", &["--cluster-shards", "1", "--cluster-copies", "1"]);
     let allowed = peak_rss(&cluster, 0) + PEAK / 2;
     let peak = |cluster: &Cluster| {
-        let script = "for _, key in ipairs(KEYS) do redis.call('setrange', key, ARGV[1], 'x') end \
-                      return redis.call('del', unpack(KEYS))";
-        let length = (PEAK / 4).to_string();
-        assert_eq!(cluster.ask(&["EVAL", script, "4", "{a}1", "{a}2", "{a}3", "{a}4", &length]), ":4");
+        // One entry makes the peak and ends it.
+        let script = "redis.call('setrange', KEYS[1], 1048575, 'x') \
+                      for n = 1, ARGV[1] do redis.call('copy', KEYS[1], KEYS[1] .. n) end \
+                      for n = 1, ARGV[1] do redis.call('del', KEYS[1] .. n) end \
+                      return redis.call('del', KEYS[1])";
+        assert_eq!(cluster.ask(&["EVAL", script, "1", "{a}", &(PEAK / MB).to_string()]), ":1");
         cluster.write(0..10);
     };
     let starts_small = |cluster: &mut Cluster| {
