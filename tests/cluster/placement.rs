@@ -180,8 +180,14 @@ fn a_full_cache_keeps_its_zones_when_a_node_is_removed() {
             Err(health)
         }
     });
-    let left = Cache::at(&cluster.ports[..5]).count(&keys);
-    assert!((48..=66).contains(&left), "{left} keys are left, and one node has room for 64");
+    at_last(|| {
+        let left = Cache::at(&cluster.ports[..5]).count(&keys);
+        if (48..=66).contains(&left) {
+            Ok(())
+        } else {
+            Err(format!("{left} keys are left, and one node has room for 64"))
+        }
+    });
 }
 
 #[test]

@@ -2,7 +2,6 @@
 //! [`planning::next_within`] says, one change after the other. The next leader needs nothing of it to go on.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -56,32 +55,13 @@ impl Ending {
     }
 }
 
-/// The last topology that was seen, and when a node last joined or changed its zone or region.
-struct Newcomers(Arc<Topology>, Instant);
-
-impl Newcomers {
-    /// For how long none has.
-    fn quiet_for(&mut self, topology: &Arc<Topology>, now: Instant) -> Duration {
-        let is_known = |(id, node): (&NodeId, &Node)| {
-            self.0.nodes.get(id).is_some_and(|known| known.zone == node.zone && known.region == node.region)
-        };
-        if !topology.nodes.iter().all(is_known) {
-            self.1 = now;
-        }
-        self.0 = topology.clone();
-        now.saturating_duration_since(self.1)
-    }
-}
-
 impl Cluster {
     /// Does so for ever, whenever this node leads the metadata group. `shape`: how a cluster is to be divided of which nobody
     /// has said it yet.
     pub async fn arrange(&self, clock: Clock, shape: Shape) {
         let (mut topology, mut ending) = (self.identity.topology(), Ending::default());
-        let mut newcomers = Newcomers(topology.borrow().clone(), Instant::now());
         loop {
             let mut now = topology.borrow_and_update().clone();
-            newcomers.quiet_for(&now, Instant::now());
             let group = self.identity.leading_group();
             let mut change =
                 group.as_ref().and_then(|_| next(&self.identity, &now, &Sizes::default(), clock, shape));
@@ -89,9 +69,7 @@ impl Cluster {
             if matches!(change, Some(Change::Arrange(_))) {
                 let nodes = self.identity.sizes.ask(now).await;
                 now = topology.borrow_and_update().clone();
-                let expects_nodes =
-                    newcomers.quiet_for(&now, Instant::now()) < self.identity.site.replace_after;
-                let sizes = nodes.map(|nodes| Sizes { expects_nodes, ..sizes(&now, &nodes) });
+                let sizes = nodes.map(|nodes| sizes(&now, &nodes));
                 change = sizes.as_ref().and_then(|sizes| next(&self.identity, &now, sizes, clock, shape));
                 if let Some(sizes) = sizes.filter(|_| change.is_none()) {
                     reserve(&self.identity, &now, &sizes).await;

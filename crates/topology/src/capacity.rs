@@ -34,8 +34,9 @@ pub struct Sizes {
     pub unknown_shards: BTreeSet<GroupId>,
     /// An import is filling the shards, which have to keep their slots until it ends.
     pub is_importing: bool,
-    /// A node has just joined, or changed its zone or region. It may be the first of several, so no cache shrinks to its size yet.
-    pub expects_nodes: bool,
+    /// Some node's policy is not `allkeys-*`. Evicting for a reservation could leave so few evictable keys that the cluster stops
+    /// counting as a cache, and the reservation would lapse and begin again. So there is none.
+    pub spares_keys: bool,
 }
 
 /// Memory that a cache is to keep free by evicting keys, until a replica has arrived.
@@ -61,11 +62,8 @@ pub struct Limit {
 pub(crate) enum Need {
     /// The cluster's own idea. It must cost no key, and leave room for writes.
     Automatic,
-    /// It follows from what an operator has asked for or configured. A cache evicts keys for it; other nodes stay below what health
-    /// calls nearly full.
+    /// An operator has asked for it. A cache evicts keys for it; other nodes stay below what health calls nearly full.
     Requested,
-    /// The same for slots. Their keys arrive through the log, so a cache evicts as they come and needs no margin.
-    Slots,
     /// The merge into one shard, whose size was checked when it was asked for.
     Merge,
 }
@@ -178,15 +176,10 @@ impl Capacity {
         Capacity {
             sizes,
             held: holdings(topology),
-            may_reserve: topology.version >= RESERVATIONS_SINCE,
+            may_reserve: topology.version >= RESERVATIONS_SINCE && !now.spares_keys,
             waits: Waits::new(),
             reservations: BTreeMap::new(),
         }
-    }
-
-    /// See [`Sizes::expects_nodes`].
-    pub fn expects_nodes(&self) -> bool {
-        self.sizes.expects_nodes
     }
 
     pub fn holds(&self, id: NodeId, shard: GroupId) -> bool {
@@ -213,14 +206,12 @@ impl Capacity {
         let used = self.used(id);
         let percent = match (need, limit.evicts) {
             (Need::Automatic, false) => 90,
-            (Need::Requested | Need::Slots, false) => 95,
+            (Need::Requested, false) => 95,
             (Need::Automatic, true) | (Need::Merge, false) => 100,
             // One excess at a time: the next waits until keys have been evicted for this one.
-            (Need::Requested | Need::Slots, true) if used.max(bytes) > limit.percent(FULL_PERCENT) => {
-                return false;
-            }
+            (Need::Requested, true) if used.max(bytes) > limit.percent(FULL_PERCENT) => return false,
             (Need::Requested, true) => EXCESS_PERCENT,
-            (Need::Slots | Need::Merge, true) => return true,
+            (Need::Merge, true) => return true,
         };
         used.saturating_add(bytes) <= limit.percent(percent)
     }

@@ -40,7 +40,7 @@ impl Case<'_> {
             now if now > wanted => self.one_less(wanted)?,
             _ => Arrangement { slots: vec![self.failed()?], ..Arrangement::default() },
         };
-        let need = if wanted == 1 { Need::Merge } else { Need::Slots };
+        let need = if wanted == 1 { Need::Merge } else { Need::Requested };
         let fits = self.topology.nodes.keys().all(|id| {
             let arrives = |slots: &&Wanted| self.capacity.holds(*id, slots.to);
             // A node that is away, and may never return, does not hold up the others.
@@ -122,37 +122,19 @@ impl Case<'_> {
         let is_settled = self.sizes.unknown_nodes.is_subset(self.silent)
             && self.topology.shards.values().all(|shard| shard.leaving.is_empty());
         let place = match is_settled {
-            true => roomy.or_else(|| within(Need::Slots)),
+            true => roomy.or_else(|| within(Need::Requested)),
             false => roomy.filter(|place| *place == best),
         };
-        let Some(shards) = place.and_then(|place| self.followed(group, place, &moves)) else {
+        let Some(place) = place else {
             moves.iter().for_each(|slots| self.capacity.wait(Wait::Slots, slots.from));
             return None;
         };
-        Some(Arrangement { shards, slots: moves, ..Arrangement::default() })
-    }
-
-    /// A new shard with its replicas in other regions; `None`: for lack of room a region would lose slots that it has.
-    fn followed(
-        &mut self,
-        group: GroupId,
-        place: Placement,
-        moves: &[Wanted],
-    ) -> Option<BTreeMap<GroupId, Placement>> {
-        let Case { topology, silent, .. } = *self;
-        let mut unable = silent.clone();
-        for nodes in topology.away().values() {
-            let answering = nodes - silent;
-            let need = if answering == *nodes { Need::Slots } else { Need::Automatic };
-            unable.extend(answering.iter().filter(|id| !self.takes(**id, moves, need)));
-            let has_them = |slots: &Wanted| answering.iter().any(|id| self.capacity.holds(*id, slots.from));
-            if nodes.is_subset(&unable) && moves.iter().any(has_them) {
-                return None;
-            }
-        }
         let mut shards = BTreeMap::from([(group, place)]);
-        regions::follow(topology, &unable, &mut shards, self.capacity);
-        Some(shards)
+        regions::follow(self.topology, self.silent, &mut shards, self.capacity);
+        for place in shards.values_mut() {
+            place.following.retain(|id| self.takes(*id, &moves, Need::Automatic));
+        }
+        Some(Arrangement { shards, slots: moves, ..Arrangement::default() })
     }
 
     /// For a new shard: at home where fewest are.

@@ -8,8 +8,8 @@
 //!
 //! No move for one goal harms an earlier one, so the moves come to an end, however the sizes change meanwhile.
 //!
-//! A lack of room may delay a move, but never sends a replica where its shard would survive less. A cache evicts keys for goals 2 and 3,
-//! except while a node is silent, and so ends as well spread as if it were empty.
+//! A lack of room may delay a move, but never sends a replica where its shard would survive less. A cache evicts keys for what an
+//! operator asks for, and to swap replicas between zones. It never shrinks to the size of a small zone unasked.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,7 +18,6 @@ use slotcast_base::id::{GroupId, NodeId};
 
 use crate::arrangement::Placement;
 use crate::capacity::{Capacity, Need, Wait};
-use crate::zones::Zone;
 use crate::{Topology, regions};
 
 /// The shards that are to be elsewhere, if each is to have `wanted` voters.
@@ -34,8 +33,7 @@ pub(crate) fn changes(
     }));
     let able: BTreeSet<NodeId> = topology.at_home().filter(|id| !silent.contains(id)).collect();
     let (quota, load, mut places) = (topology.zone_quota(wanted), Load::of(topology), now.clone());
-    let all_answer = able.len() == topology.at_home().count();
-    let mut placer = Placer { topology, silent, able: &able, all_answer, wanted, quota, load, capacity };
+    let mut placer = Placer { topology, silent, able: &able, wanted, quota, load, capacity };
     places.iter_mut().for_each(|(group, place)| placer.replace(*group, place));
     let share = placer.even_share();
     for (group, place) in &mut places {
@@ -91,8 +89,6 @@ struct Placer<'a> {
     silent: &'a BTreeSet<NodeId>,
     /// Nodes that may get a voter.
     able: &'a BTreeSet<NodeId>,
-    /// Whether those are all that stay at home.
-    all_answer: bool,
     /// Voters of a shard.
     wanted: usize,
     /// The most of them that a zone should have.
@@ -201,27 +197,20 @@ impl Placer<'_> {
         (Placement { home, copies: copies.into_iter().collect(), ..place.clone() }, waits)
     }
 
-    /// How many replicas each node has in the end, if the zones let them have equally many.
+    /// How many replicas each node has in the end, if all nodes answer and the zones let them have equally many.
     fn even_share(&self) -> Option<usize> {
         let shards = self.topology.shards.len();
         let share = (shards * self.wanted).div_ceil(self.able.len().max(1));
         let zones = self.topology.by_zone(self.able.iter().copied());
         let places: usize = zones.values().map(|nodes| (nodes * share).min(shards * self.quota)).sum();
-        (places >= shards * self.wanted).then_some(share)
-    }
-
-    /// How far a node may grow for a voter from a crowded zone.
-    ///
-    /// Up to its even `share` that is the first half of a swap. Beyond it the whole cache shrinks to the size of the node's zone, so
-    /// the zones must look final: no more nodes are expected, and none has yet to be given its zone.
-    fn need_to_spread(&self, id: NodeId, share: Option<usize>) -> Need {
-        let is_swap = share.is_some_and(|share| self.load.copies(id) <= share);
-        let has_zone = |id: &NodeId| matches!(self.topology.zone(*id), Zone::Named(_));
-        let is_final = || !self.capacity.expects_nodes() && self.able.iter().all(has_zone);
-        if self.all_answer && (is_swap || is_final()) { Need::Requested } else { Need::Automatic }
+        (places >= shards * self.wanted && self.able.len() == self.topology.at_home().count())
+            .then_some(share)
     }
 
     /// Moves one voter out of a zone that exceeds the quota.
+    ///
+    /// Full caches can only swap replicas, and one of them has to evict keys for the first half of a swap. But none does so beyond its
+    /// `share`: the first node of a new zone would shrink the whole cache to its own size.
     fn spread(&mut self, group: GroupId, place: &mut Placement, share: Option<usize>) -> bool {
         let voters = |id: NodeId| self.topology.in_zone_of(id, &place.copies);
         let crowded = place.copies.intersection(self.able).copied().filter(|id| voters(*id) > self.quota);
@@ -230,22 +219,26 @@ impl Placer<'_> {
             return false;
         };
         let others = self.able.difference(&place.copies).copied();
-        let mut others: Vec<NodeId> = others.filter(|id| voters(*id) + 2 <= voters(from)).collect();
-        others.sort_by_cached_key(|id| {
-            let cost = (!self.capacity.holds(*id, group), !self.capacity.fits(*id, group, Need::Automatic));
-            (voters(*id), cost, !self.should_lead(place, *id), self.load.copies(*id))
-        });
-        let need = |id: NodeId| self.need_to_spread(id, share);
-        let to = others.iter().copied().find(|id| self.capacity.fits(*id, group, need(*id)));
-        if let Some(to) = to {
-            self.shift(group, place, from, to);
-        } else if !others.is_empty() {
-            let evicts =
-                |id: &NodeId| need(*id) == Need::Requested && self.capacity.can_make_room(*id, group);
-            if let Some(id) = others.into_iter().find(evicts) {
-                self.capacity.reserve(id, group);
+        let others: Vec<NodeId> = others.filter(|id| voters(*id) + 2 <= voters(from)).collect();
+        let is_swap = |id: &NodeId| share.is_some_and(|share| self.load.copies(*id) <= share);
+        let fits = |id: &NodeId| {
+            self.capacity.fits(*id, group, if is_swap(id) { Need::Requested } else { Need::Automatic })
+        };
+        let key = |id: &NodeId| {
+            let is_new = !self.capacity.holds(*id, group);
+            (voters(*id), is_new, !self.should_lead(place, *id), self.load.copies(*id))
+        };
+        let to = others.iter().copied().filter(fits).min_by_key(key);
+        match to {
+            Some(to) => self.shift(group, place, from, to),
+            None if others.is_empty() => {}
+            None => {
+                let evicts = |id: &NodeId| is_swap(id) && self.capacity.can_make_room(*id, group);
+                if let Some(id) = others.into_iter().filter(evicts).min_by_key(key) {
+                    self.capacity.reserve(id, group);
+                }
+                self.capacity.wait(Wait::Zone, group);
             }
-            self.capacity.wait(Wait::Zone, group);
         }
         to.is_some()
     }

@@ -54,6 +54,10 @@ pub fn reservations(
     silent: &BTreeSet<NodeId>,
     sizes: &Sizes,
 ) -> BTreeMap<NodeId, Reservation> {
+    // A node that has only just stopped answering may be back in a moment, with room for what another would evict for.
+    if !sizes.unknown_nodes.is_subset(silent) {
+        return BTreeMap::new();
+    }
     let mut capacity = Capacity::new(topology, sizes);
     decide(topology, silent, sizes, &mut capacity, 0);
     capacity.reservations
@@ -102,7 +106,12 @@ pub(crate) struct Forecast {
 impl Forecast {
     pub fn new(topology: &Topology, sizes: &Sizes) -> Forecast {
         // What is unknown now will not stay so.
-        let sizes = Sizes { shards: sizes.shards.clone(), limits: sizes.limits.clone(), ..Sizes::default() };
+        let sizes = Sizes {
+            shards: sizes.shards.clone(),
+            limits: sizes.limits.clone(),
+            spares_keys: sizes.spares_keys,
+            ..Sizes::default()
+        };
         let mut forecast = Forecast {
             topology: topology.clone(),
             sizes,

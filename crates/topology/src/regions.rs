@@ -81,10 +81,7 @@ pub(crate) fn follow(
             }
             continue;
         }
-        // A silent node may be back in a moment, and a new one may be the first of several.
-        let is_complete = answering == *nodes && !capacity.expects_nodes();
-        let need = if is_complete { Need::Requested } else { Need::Automatic };
-        let placed = spread(&answering, &held, need, capacity);
+        let placed = spread(&answering, &held, capacity);
         for group in held.into_keys() {
             let node = placed.get(&group).copied().or_else(|| {
                 capacity.wait(Wait::Replica, group);
@@ -103,12 +100,11 @@ pub(crate) fn follow(
     }
 }
 
-/// Gives each shard that has none yet one of `nodes`, and moves some until all nodes have as many. `need` holds for the former: no
-/// key is evicted for evening out.
+/// Gives each shard that has none yet one of `nodes`, and moves some until all nodes have as many. No key is evicted for a replica
+/// that does not vote.
 fn spread(
     nodes: &BTreeSet<NodeId>,
     held: &BTreeMap<GroupId, Option<NodeId>>,
-    need: Need,
     capacity: &mut Capacity,
 ) -> BTreeMap<GroupId, NodeId> {
     let mut by_node: BTreeMap<NodeId, BTreeSet<GroupId>> =
@@ -119,21 +115,12 @@ fn spread(
         }
     }
     for group in held.iter().filter(|(_, node)| node.is_none()).map(|(group, _)| *group) {
+        let roomy = by_node.iter_mut().filter(|(id, _)| capacity.fits(**id, group, Need::Automatic));
         // Who has it already, as all have where home was until now, need not be brought up.
-        let key = |(id, groups): &(&NodeId, &BTreeSet<GroupId>)| {
-            let is_tight = !capacity.fits(**id, group, Need::Automatic);
-            (!capacity.holds(**id, group), is_tight, groups.len(), **id)
-        };
-        let best = |has_room: &dyn Fn(NodeId) -> bool| {
-            by_node.iter().filter(|(id, _)| has_room(**id)).min_by_key(key).map(|(id, _)| *id)
-        };
-        if let Some(id) = best(&|id| capacity.fits(id, group, need)) {
-            capacity.assign(id, group);
-            by_node.entry(id).or_default().insert(group);
-        } else if need == Need::Requested
-            && let Some(id) = best(&|id| capacity.can_make_room(id, group))
-        {
-            capacity.reserve(id, group);
+        let fit = roomy.min_by_key(|(id, groups)| (!capacity.holds(**id, group), groups.len(), **id));
+        if let Some((id, groups)) = fit {
+            capacity.assign(*id, group);
+            groups.insert(group);
         }
     }
     while let Some((most, fewest)) = uneven(&by_node)

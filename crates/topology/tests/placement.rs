@@ -32,7 +32,7 @@ struct Model {
     topology: Topology,
     silent: BTreeSet<NodeId>,
     limits: BTreeMap<NodeId, Limit>,
-    expects_nodes: bool,
+    spares_keys: bool,
 }
 
 impl Model {
@@ -74,7 +74,7 @@ impl Model {
 
     fn sizes(&self) -> Sizes {
         let mut sizes =
-            Sizes { limits: self.limits.clone(), expects_nodes: self.expects_nodes, ..Sizes::default() };
+            Sizes { limits: self.limits.clone(), spares_keys: self.spares_keys, ..Sizes::default() };
         for range in self.topology.slots.ranges() {
             *sizes.shards.entry(range.shard).or_default() += u64::from(range.last - range.first) + 1;
         }
@@ -131,9 +131,11 @@ impl Model {
                 Some(((limit - held(*id, &sizes.shards)).checked_div(held(*id, &growing))?, *id))
             });
             let Some((bytes, fullest)) = per_slot.min() else { return sizes };
-            let stopped =
-                growing.extract_if(.., |group, _| self.topology.shards[group].member_on(fullest).is_some());
-            sizes.shards.extend(stopped.map(|(group, slots)| (group, slots * bytes)));
+            let (stopped, others): (BTreeMap<GroupId, u64>, BTreeMap<GroupId, u64>) = growing
+                .into_iter()
+                .partition(|(group, _)| self.topology.shards[group].member_on(fullest).is_some());
+            growing = others;
+            sizes.shards.extend(stopped.into_iter().map(|(group, slots)| (group, slots * bytes)));
         }
     }
 
@@ -316,28 +318,63 @@ fn a_full_cache_evicts_before_it_takes_a_replica_that_would_double_a_node() {
     model.remove(6);
     assert_eq!(model.settle(), 0);
     assert!(!model.waits() && model.plan()[0].contains("evicts keys"), "{:#?}", model.plan());
-    model.topology.version = 6;
-    assert!(model.waits(), "older nodes know no reservations");
-    assert!(reservations(&model.topology, &model.silent, &model.sizes()).is_empty());
+    let reserves = |sizes| !reservations(&model.topology, &model.silent, &sizes).is_empty();
+    let one_is_down = Sizes { unknown_nodes: BTreeSet::from([id(1)]), ..model.sizes() };
+    assert_eq!([model.sizes(), one_is_down].map(reserves), [true, false]);
+}
+
+/// Older nodes know no reservations, and a `volatile-*` policy could not keep one.
+#[test]
+fn a_full_cache_takes_no_replica_that_would_double_a_node() {
+    for (version, spares_keys) in [(6, false), (7, true)] {
+        let mut model = Model { spares_keys, ..Model::formed("------", 2, 3) };
+        model.settle();
+        model.fill(100, true);
+        model.remove(6);
+        model.topology.version = version;
+        model.settle();
+        assert!(model.waits());
+        assert!(reservations(&model.topology, &model.silent, &model.sizes()).is_empty());
+    }
 }
 
 #[test]
-fn the_first_node_of_a_zone_or_region_shrinks_a_cache_only_if_no_other_follows() {
+fn a_full_cache_takes_no_slots_that_would_add_half_to_a_node() {
+    let mut model = Model::formed("---------", 3, 3);
+    model.settle();
+    model.fill(100, true);
+    model.reshape(2, 3);
+    assert_eq!((model.settle(), model.waits()), (0, true));
+}
+
+#[test]
+fn the_first_node_of_a_zone_or_region_does_not_shrink_a_cache_to_its_size() {
     for zone in ['c', 'R'] {
-        let mut model = Model { expects_nodes: true, ..Model::formed("aaabbb", 6, 3) };
+        let mut model = Model::formed("aaabbb", 6, 3);
         model.fill(99, true);
         model.join(7, zone);
         model.settle();
-        assert_eq!(model.replicas()[6], 3);
-        assert!(reservations(&model.topology, &model.silent, &model.sizes()).is_empty());
-        let mut alone =
-            Model { topology: model.topology.clone(), limits: model.limits.clone(), ..Model::default() };
-        alone.settle_safely(2);
-        assert_eq!(alone.replicas()[6], 6);
+        assert_eq!((model.replicas()[6], model.waits()), (3, true));
         model.join(8, zone);
         model.settle();
         assert!(!model.waits());
         model.is_spread();
+    }
+}
+
+/// Health waits for the moves that it foresees, and in a rolling upgrade an older node may be the one to make them.
+#[test]
+fn a_small_zone_is_filled_no_further_than_version_6_fills_it() {
+    // A fourth replica would take the node to 93% or 132%.
+    for (percent, evicts) in [(70, false), (99, true)] {
+        let mut model = Model::formed("aaabbb", 6, 3);
+        model.fill(percent, evicts);
+        model.join(7, 'c');
+        model.settle();
+        model.topology.version = 6;
+        let plan = model.plan();
+        assert_eq!(model.replicas()[6], 3);
+        assert!(model.waits() && plan.iter().all(|step| step.contains("for room")), "{plan:#?}");
     }
 }
 
@@ -362,7 +399,7 @@ fn a_removal_waits_for_room_in_its_own_zone() {
 }
 
 #[test]
-fn a_lack_of_room_never_lowers_what_a_shard_survives_and_a_full_cache_ends_like_an_empty_one() {
+fn a_lack_of_room_never_lowers_what_a_shard_survives() {
     for (seed, evicts) in (0..40).flat_map(|seed| [(seed, false), (seed, true)]) {
         let random = &mut SmallRng::seed_from_u64(seed);
         let zone = |random: &mut SmallRng, kinds| char::from(b"aabbccdRR"[random.random_range(0..kinds)]);
@@ -391,21 +428,34 @@ fn a_lack_of_room_never_lowers_what_a_shard_survives_and_a_full_cache_ends_like_
                 empty.settle();
                 full.silent.clone_from(&empty.silent);
                 full.settle_safely(empty.survival());
-                if evicts && full.silent.is_empty() {
-                    let outcome = |model: &Model| {
-                        let replicas: usize = model.replicas().iter().sum();
-                        (model.survival(), model.topology.nodes.len(), model.topology.shards.len(), replicas)
-                    };
-                    assert_eq!(
-                        outcome(&full),
-                        outcome(&empty),
-                        "{:?} {:?}",
-                        full.reported(),
-                        plan(&full.topology, &full.silent, &full.reported())
-                    );
-                    full.is_spread();
-                }
             }
+        }
+    }
+}
+
+#[test]
+fn a_full_cache_that_is_well_spread_completes_removals_and_changes_of_replicas_safely() {
+    for seed in 0..40 {
+        println!("seed {seed}");
+        let random = &mut SmallRng::seed_from_u64(seed);
+        let zones = ["aabbcc", "aaabbbccc", "aaabbc", "aabbccdd"][random.random_range(0..4)];
+        let shards = random.random_range(1..8);
+        let mut full = Model::formed(zones, shards, 3);
+        full.settle();
+        full.is_spread();
+        full.limits = (1..10).map(|n| (id(n), Limit { bytes: 1 << 30, evicts: true })).collect();
+        for _ in 0..3 {
+            if random.random_ratio(2, 3) {
+                full.remove(random.random_range(1..7));
+            } else {
+                full.reshape(shards, random.random_range(1..6));
+            }
+            let mut empty = Model { topology: full.topology.clone(), ..Model::default() };
+            empty.settle();
+            full.settle_safely(empty.survival());
+            let outcome =
+                |model: &Model| (model.topology.nodes.len(), model.replicas().iter().sum::<usize>());
+            assert_eq!(outcome(&full), outcome(&empty), "{:?}", full.reported());
         }
     }
 }

@@ -35,6 +35,7 @@ pub fn sizes(topology: &Topology, nodes: &BTreeMap<NodeId, Known>) -> Sizes {
     let evicts = reports.clone().all(|(_, report)| report.evicts);
     let settings = reports.clone().filter_map(|(_, report)| report.settings.as_ref());
     let memories: Vec<&MemorySettings> = settings.map(|settings| &settings.memory).collect();
+    sizes.spares_keys = memories.iter().any(|memory| !memory.running.policy.starts_with("allkeys-"));
     for (id, report) in reports {
         sizes.unknown_nodes.remove(id);
         sizes.unknown_shards.retain(|shard| !report.led.contains_key(shard));
@@ -135,8 +136,9 @@ fn waiting(
     shards: &BTreeSet<GroupId>,
     Forecast { topology, sizes, .. }: &Forecast,
 ) -> (State, String) {
+    let is_cache = sizes.limits.values().any(|limit| limit.evicts);
     let (what, remedy) = match wait {
-        Wait::Takeover if sizes.limits.values().any(|limit| limit.evicts) => (
+        Wait::Takeover if is_cache => (
             "Taking over a silent node's copies",
             "Start or replace that node, or remove it with CLUSTER FORGET, for which the others evict keys",
         ),
@@ -154,8 +156,11 @@ fn waiting(
         Wait::Slots => ("Moving slots", "Raise maxmemory or remove keys"),
     };
     let largest = shards.iter().map(|shard| sizes.of(*shard)).max().unwrap_or(0).div_ceil(1 << 20);
-    let sentence =
+    let mut sentence =
         format!("{what} of {} (up to {largest} MB a shard) waits for room. {remedy}.", listed(shards));
+    if is_cache && wait != Wait::Takeover {
+        sentence.push_str(" Or lower maxmemory for a while, which evicts keys, and raise it again.");
+    }
     // It was configured to survive the loss of a node, and does not.
     let wanted = topology.shape.map_or(0, |shape| shape.copies).min(topology.at_home().count());
     let mut waiting = shards.iter().filter_map(|shard| topology.shards.get(shard));
