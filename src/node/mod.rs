@@ -179,7 +179,7 @@ impl Node {
         tokio::spawn(server.console.keep());
         tokio::spawn(saving::save_when_asked(server.clone()));
         if cluster.is_none() {
-            server.context.saves.cover(saved, single::first(&hosted.keyspaces)?.total_bytes());
+            server.context.saves.cover(saved);
             tokio::spawn(single::save_when_due(server.clone()));
             journal::upkeep::start(&server);
         }

@@ -10,7 +10,6 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use slotcast_base::shrinkage::{Need, Reading, Settling};
 use slotcast_base::time::Clock;
 use slotcast_cluster::directory::lock;
 use slotcast_config::Config;
@@ -38,6 +37,8 @@ use crate::server::{SINGLE, Server};
 
 /// Between two looks whether it is time to save.
 const LOOK: Duration = Duration::from_secs(1);
+/// The stop waits so long for a rewrite of keys that have shrunk. A supervisor's patience is short, and nothing is lost without it.
+const LAST_REWRITE: Duration = Duration::from_secs(10);
 
 /// The first database, which knows the others.
 pub fn first(keyspaces: &Keyspaces) -> Result<Arc<Keyspace>, String> {
@@ -194,15 +195,12 @@ pub async fn save_now(server: &Server) -> Result<(), String> {
         own_directory(&config).map_err(|error| error.to_string())?;
         // The file gets no key of an unfinished import.
         let saved = Some(first.changes()).filter(|_| !first.import.is_active());
-        let before = first.total_bytes();
         save(&first, &path, now)?;
-        // The snapshot began in between.
-        let memory = before.max(first.total_bytes());
         // The next start would prefer it.
-        abandoned.iter().try_for_each(Folder::remove_abandoned).map(|()| saved.zip(Some(memory)))
+        abandoned.iter().try_for_each(Folder::remove_abandoned).map(|()| saved)
     });
-    if let Some((saved, memory)) = saved.await?? {
-        context.saves.cover(saved, memory);
+    if let Some(saved) = saved.await?? {
+        context.saves.cover(saved);
     }
     Ok(())
 }
@@ -219,7 +217,6 @@ async fn changes(keyspaces: &Keyspaces) -> Result<u64, String> {
 /// Asks for a save whenever `save` says so, for ever.
 pub async fn save_when_due(server: Arc<Server>) {
     let (context, mut switches) = (&server.context, 0);
-    let mut settling = Settling::default();
     loop {
         tokio::time::sleep(LOOK).await;
         if let Ok(changes) = changes(&context.keyspaces).await {
@@ -245,18 +242,8 @@ pub async fn save_when_due(server: Arc<Server>) {
             || has_switched && (relies_on_dump || would_reopen_import(&server).await)
         {
             context.saves.ask(now);
-        } else if settling.is_due(need_of_dump(&server), now) && context.saves.has_waited(&live.save, now) {
-            settling.note_attempt();
-            context.saves.ask(now);
         }
     }
-}
-
-/// The memory that `dump.rdb` would load to, and that the keys take.
-fn need_of_dump(server: &Server) -> Need {
-    let Ok(first) = first(&server.context.keyspaces) else { return Need::default() };
-    let current = first.total_bytes();
-    Need { at_start: server.context.saves.status().memory, data: Reading { current, recent: current } }
 }
 
 /// Whether a start would go back to the beginning of an import that is over.
@@ -346,13 +333,24 @@ pub async fn end(server: &Server, wish: AtEnd) -> Result<(), String> {
 
 /// The next start replays the journal, though `dump.rdb` is as new, and may have room only for the keys that are left.
 async fn rewrite_if_shrunk(server: &Server) {
-    let config = server.context.config.clone();
-    let has_shrunk = shrinking::need(server, &config.live()).has_shrunk();
-    if has_shrunk && let Ok(first) = first(&server.context.keyspaces) {
-        info!("the keys have shrunk: rewriting the append-only log before the end");
-        if let Err(why) = apart(move || rewrite(&config, &first)).await.and_then(|rewritten| rewritten) {
-            warn!("the next start may need the memory of the former keys: {why}");
+    let context = &server.context;
+    let has_shrunk = || shrinking::need(server, &context.config.live()).has_shrunk();
+    if !has_shrunk() {
+        return;
+    }
+    let rewritten = async {
+        // One that is under way may do all that is needed, or may have begun before the keys shrank.
+        wait_for_older(&context.rewrites).await;
+        if !has_shrunk() {
+            return Ok(());
         }
+        info!("the keys have shrunk: rewriting the append-only log before the end");
+        context.rewrites.ask(context.clock.now());
+        context.rewrites.ended().await
+    };
+    let outcome = timeout(LAST_REWRITE, rewritten).await;
+    if let Err(why) = outcome.unwrap_or_else(|_| Err("the rewrite takes too long for a stop".to_owned())) {
+        warn!("the next start may need the memory of the former keys: {why}");
     }
 }
 

@@ -19,8 +19,6 @@ const SETTLING: Duration = Duration::from_millis(300);
 const NEXT_CALL: Millis = 1000;
 /// Between two looks at whether to go on waiting.
 const LOOK: Duration = Duration::from_millis(50);
-/// The stop waits so long for snapshots of keys that have shrunk. A supervisor's patience is short, and nothing is lost without them.
-const LAST_SNAPSHOTS: Duration = Duration::from_secs(10);
 
 /// Ends when neither the other nodes nor any client needs this one any more.
 pub async fn withdraw(cluster: &Cluster, server: &Server) {
@@ -37,8 +35,8 @@ async fn hand_over_and_drain(cluster: &Cluster, server: &Server) {
     cluster.announce_stop().await;
     unless_hurried(server, cluster.wait_until_spared(until)).await;
     cluster.hand_over().await;
+    let handed_over = Instant::now();
     let waits = async {
-        let handed_over = Instant::now();
         sleep(SETTLING).await;
         let patience = until.saturating_duration_since(Instant::now());
         while handed_over.elapsed() < context.config.live().shutdown_linger && is_worth_staying(server) {
@@ -55,7 +53,9 @@ async fn hand_over_and_drain(cluster: &Cluster, server: &Server) {
         server.drain.run(&context.clients).await;
         server.publisher.flush().await;
         if context.saves.status().at_end.save != Some(false) {
-            unless_hurried(server, save_shrunk_keys(cluster)).await;
+            // Supervisors allow for `shutdown-linger` and no more, and nothing is lost without the snapshots.
+            let left = context.config.live().shutdown_linger.saturating_sub(handed_over.elapsed());
+            unless_hurried(server, save_shrunk_keys(cluster, left)).await;
         }
     };
     tokio::select! {
@@ -65,8 +65,8 @@ async fn hand_over_and_drain(cluster: &Cluster, server: &Server) {
 }
 
 /// The next start may be on a machine that has room only for the keys that are left.
-async fn save_shrunk_keys(cluster: &Cluster) {
-    if timeout(LAST_SNAPSHOTS, save_if_shrunk(&cluster.groups())).await.is_err() {
+async fn save_shrunk_keys(cluster: &Cluster, patience: Duration) {
+    if timeout(patience, save_if_shrunk(&cluster.groups())).await.is_err() {
         warn!(
             "the snapshots take too long for a stop: the next start may need the memory of the former keys"
         );

@@ -19,14 +19,14 @@ fn snapshots_and_the_log_leave_the_disks_of_leaders_and_followers() {
     let mut cluster = Cluster::start("shrinking-disks", &["--cluster-shards", "1"]);
     let value = "v".repeat(MB);
     for key in 0..24 {
-        assert_eq!(cluster.ask(&["SET", &format!("large:{key}"), &value]), "+OK");
+        assert_eq!(cluster.ask(&["SET", &format!("{{large}}:{key}"), &value]), "+OK");
     }
     cluster.has_equal_copies();
     assert_eq!(ask(cluster.ports[0], &["BGSAVE"]).unwrap(), "+Background saving started");
     cluster.eventually("the keys are in a snapshot too", || stored(&cluster, 0) > 48 * MB);
-    for key in 0..24 {
-        assert_eq!(cluster.ask(&["PEXPIRE", &format!("large:{key}"), "1"]), ":1");
-    }
+    // All at once: after a pause in between, the rest could be too little for a second snapshot.
+    let script = "for n = 0, 23 do redis.call('pexpire', KEYS[1] .. ':' .. n, 1) end return 1";
+    assert_eq!(cluster.ask(&["EVAL", script, "1", "{large}"]), ":1");
     cluster.write(0..10);
     cluster.eventually("the files are small", || (0..3).all(|node| stored(&cluster, node) < 4 * MB));
     for node in 0..3 {

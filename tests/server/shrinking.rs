@@ -1,14 +1,22 @@
-//! A single node's append-only log and `dump.rdb` follow keys that shrink, as far as the directives allow.
+//! A single node's append-only log follows keys that shrink, as far as the directives allow.
 
-use std::fs;
 use std::path::Path;
 
 use crate::node::{Node, until};
 use crate::saving::{folder, stop};
 
-/// Makes values of 80 MB by short requests, and removes them.
+/// A percentage that these logs do not reach, so that their growth causes no rewrite.
+const NEVER_GROWN: &str = "100000000";
+
+fn start(dir: &str, percentage: &str, min_size: &str) -> Node {
+    let rule = ["--auto-aof-rewrite-percentage", percentage, "--auto-aof-rewrite-min-size", min_size];
+    Node::start(&[["--dir", dir, "--appendonly", "yes"], rule].concat())
+}
+
+/// Makes values of 80 MB by short requests, and removes them. The log is left longer than 1 kB.
 fn peak(node: &Node) {
     let mut client = node.connect();
+    assert_eq!(client.ask(&format!("SET padding {}", "p".repeat(2000))), "OK");
     for key in ["a", "b"] {
         assert_eq!(client.ask(&format!("SETRANGE {key} 39999999 x")), "(integer) 40000000");
     }
@@ -23,7 +31,7 @@ fn is_rewritten(dir: &str) -> bool {
 #[test]
 fn a_log_that_passes_a_peak_is_rewritten_after_a_crash() {
     let dir = folder("shrinking-crash");
-    let start = || Node::start(&["--dir", &dir, "--appendonly", "yes"]);
+    let start = || start(&dir, NEVER_GROWN, "1kb");
     peak(&start());
     let node = start();
     until("the log is rewritten", || is_rewritten(&dir));
@@ -33,30 +41,15 @@ fn a_log_that_passes_a_peak_is_rewritten_after_a_crash() {
 
 #[test]
 fn a_stop_rewrites_such_a_log_unless_the_directives_forbid_it() {
-    for (directive, value, is_allowed) in [
-        ("--auto-aof-rewrite-percentage", "100", true),
-        ("--auto-aof-rewrite-percentage", "0", false),
-        ("--auto-aof-rewrite-min-size", "1gb", false),
-    ] {
-        let dir = folder(&format!("shrinking-stop-{value}"));
-        let start = || Node::start(&["--dir", &dir, "--appendonly", "yes", directive, value]);
+    for (percentage, min_size, is_allowed) in
+        [(NEVER_GROWN, "1kb", true), ("0", "1kb", false), (NEVER_GROWN, "1mb", false)]
+    {
+        let dir = folder(&format!("shrinking-stop-{percentage}-{min_size}"));
+        let start = || start(&dir, percentage, min_size);
         let node = start();
         peak(&node);
         stop(node);
-        assert_eq!(is_rewritten(&dir), is_allowed, "{directive} {value}");
+        assert_eq!(is_rewritten(&dir), is_allowed, "{percentage} % and {min_size}");
         assert_eq!(start().connect().ask("GET small"), "\"1\"");
     }
-}
-
-#[test]
-fn a_loss_of_keys_counts_as_enough_changes_for_a_save_rule() {
-    let dir = folder("shrinking-dump");
-    let node = Node::start(&["--dir", &dir, "--save", "1 1000000"]);
-    let stored = || fs::metadata(Path::new(&dir).join("dump.rdb")).expect("a file").len();
-    let mut client = node.connect();
-    assert_eq!(client.ask("SETRANGE large 19999999 x"), "(integer) 20000000");
-    assert_eq!(client.ask("SAVE"), "OK");
-    let full = stored();
-    assert_eq!(client.ask("DEL large"), "(integer) 1");
-    until("the file is small", || stored() < full / 100);
 }

@@ -168,9 +168,9 @@ mod tests {
 
     #[test]
     fn data_that_is_steady_grows_or_is_small_gets_no_snapshot() {
-        assert_eq!(follow(3600, |second| steady(1000 - second / 60 % 2 * 100)).0, []);
-        assert_eq!(follow(3600, steady).0, []);
-        assert_eq!(follow(3600, |second| steady(second / 60 % 2 * 16)).0, []);
+        assert_eq!(follow(3600, |second| steady(1000 - second / 60 % 2 * 100)).0, [0_u64; 0]);
+        assert_eq!(follow(3600, steady).0, [0_u64; 0]);
+        assert_eq!(follow(3600, |second| steady(second / 60 % 2 * 16)).0, [0_u64; 0]);
     }
 
     #[test]
@@ -194,7 +194,7 @@ mod tests {
         let queue = |second| steady(if second < 7200 && second % 20 < 10 { 1500 } else { 1000 });
         assert_eq!(follow(8000, queue), (vec![12, 34, 58, 7206], 1000));
         let between_looks = |_| Reading { current: 0, recent: 500 * MB };
-        assert_eq!(follow(3600, between_looks).0, []);
+        assert_eq!(follow(3600, between_looks).0, [0_u64; 0]);
     }
 
     #[test]

@@ -14,7 +14,6 @@ pub fn need(server: &Server, live: &Live) -> Need {
     }
     let need = server.journal.peak.lock().observe(first.read_memory());
     let sizes = server.journal.sizes();
-    // A short log that makes long values is not the small one that this directive spares.
-    let is_large = need.at_start.max(sizes.base + sizes.log) > live.auto_aof_rewrite_min_size;
+    let is_large = sizes.base + sizes.log > live.auto_aof_rewrite_min_size;
     if is_large { need } else { Need::default() }
 }

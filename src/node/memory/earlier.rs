@@ -41,9 +41,8 @@ impl EarlierNodes {
         view: &View,
         now: Instant,
     ) {
-        let is_earlier = |id| view.topology.nodes.get(id).is_some_and(|node| node.version < understood());
         let mut before = std::mem::take(&mut self.0);
-        for Heard { node, report, .. } in heard.filter(|heard| is_earlier(&heard.node)) {
+        for Heard { node, report, .. } in heard.filter(|heard| is_earlier(heard.node, view)) {
             for (id, replica) in report.shards.iter().filter(|(id, _)| replicas.shards.contains_key(id)) {
                 let mut pair = before.remove(&(*node, *id)).unwrap_or_default();
                 let leads = view.serves(*id);
@@ -58,6 +57,12 @@ impl EarlierNodes {
                 self.0.insert((*node, *id), pair);
             }
         }
+        // A node whose report is forgotten may return with keys that have gone here since, which only its ratio can tell.
+        before.retain(|(node, id), _| {
+            let has_copy = view.topology.shards.get(id).is_some_and(|shard| shard.copies.contains_key(node));
+            has_copy && is_earlier(*node, view) && replicas.shards.contains_key(id)
+        });
+        self.0.append(&mut before);
     }
 
     /// How a node's replica is measured.
@@ -75,6 +80,10 @@ impl EarlierNodes {
         let ratios = BTreeMap::from_iter(report.shards.keys().filter_map(ratio));
         (!ratios.is_empty()).then(|| converted(report, &ratios))
     }
+}
+
+fn is_earlier(node: NodeId, view: &View) -> bool {
+    view.topology.nodes.get(&node).is_some_and(|node| node.version < understood())
 }
 
 fn is_fresh(shard: &Shard, now: Instant) -> bool {

@@ -20,6 +20,14 @@ const MAX_RATIO: f64 = 32.0;
 const MIN_BYTES: u64 = 32 << 10;
 /// A replica that is being rebuilt gains on the one here by at least this factor within [`LAG`].
 const MIN_GAIN: f64 = 1.001;
+/// The replica here has had a [`Fall`] if it has lost more than this part.
+const FALL_PART: u64 = 4;
+/// A size here explains a report that is larger than the ratio says by up to this factor.
+const SLACK: f64 = 1.125;
+/// A rise has had its evictions within this time, and a replica that applies entries has reported another size.
+const RESPONSE: Duration = Duration::from_secs(3);
+/// A replica whose size has kept changing for so long after a [`Fall`] is taken to have keys of another kind.
+const CATCH_UP: Duration = Duration::from_secs(30);
 
 /// The two replicas at one moment.
 #[derive(Clone, Copy, Debug)]
@@ -37,6 +45,25 @@ pub struct Sizes {
 pub struct Ratio {
     value: f64,
     seen: Option<Seen>,
+    /// The greatest size here since the reported size last changed.
+    peak: u64,
+    fall: Option<Fall>,
+    /// When the value last rose.
+    risen: Option<Instant>,
+}
+
+/// A loss of keys here that the reports have not followed. The other replica may still have those keys, so the ratio does not rise.
+#[derive(Debug)]
+struct Fall {
+    /// The size here before it.
+    from: u64,
+    /// The keys may have been evicted for a rise of the ratio. A further rise would feed on that.
+    follows_rise: bool,
+    /// When the reported size last changed, and since when it has done so without a pause.
+    changed: Instant,
+    changing_since: Instant,
+    /// Since when the size here explains the reports.
+    followed_since: Option<Instant>,
 }
 
 #[derive(Debug)]
@@ -101,7 +128,7 @@ impl Seen {
 
 impl Default for Ratio {
     fn default() -> Self {
-        Self { value: 1.0, seen: None }
+        Self { value: 1.0, seen: None, peak: 0, fall: None, risen: None }
     }
 }
 
@@ -120,6 +147,8 @@ impl Ratio {
     pub fn observe(&mut self, sizes: Sizes, now: Instant) {
         let seen = self.seen.get_or_insert_with(|| Seen::new(sizes, now));
         let Range { least, most } = seen.note(sizes, now);
+        self.watch_fall(sizes, most, now);
+        let Some(seen) = &mut self.seen else { return };
         let Change { from, to, own, at } = seen.change;
         if own < MIN_BYTES {
             return;
@@ -137,10 +166,41 @@ impl Ratio {
         seen.rebuild.take_if(|(_, gained)| *gained + LAG <= now);
         // A replica that shrinks may still have evictions to apply, however long ago they were made here.
         let is_shrinking = is_moving && to < from;
-        if lowest > self.value && !is_shrinking {
+        if lowest > self.value && !is_shrinking && self.fall.is_none() {
             self.value = lowest.min(MAX_RATIO);
+            self.risen = Some(now);
         } else if highest < self.value && seen.rebuild.is_none() {
             self.value = highest;
+        }
+    }
+
+    /// Begins and ends a [`Fall`]. `most` is the greatest size here that a timely report may belong to.
+    fn watch_fall(&mut self, Sizes { own, reported, .. }: Sizes, most: u64, now: Instant) {
+        let Some(seen) = &self.seen else { return };
+        let changed = seen.change.at;
+        let peak = self.peak.max(most);
+        self.peak = if changed == now { most } else { peak };
+        if self.fall.is_none() && peak >= MIN_BYTES && own < peak - peak / FALL_PART {
+            let follows_rise = self.risen.is_some_and(|risen| now < risen + RESPONSE);
+            self.fall =
+                Some(Fall { from: peak, follows_rise, changed, changing_since: now, followed_since: None });
+        }
+        let Some(fall) = &mut self.fall else { return };
+        fall.from = fall.from.max(peak);
+        if now >= fall.changed + RESPONSE {
+            fall.changing_since = now;
+        }
+        fall.changed = changed;
+        let value = self.value;
+        let explains = |bytes: u64| reported as f64 <= bytes.max(MIN_BYTES) as f64 * value * SLACK;
+        // A replica that loads its former keys passes today's size on the way.
+        let is_followed = explains(own) && (own < MIN_BYTES || seen.rebuild.is_none());
+        fall.followed_since = is_followed.then_some(fall.followed_since.unwrap_or(now));
+        let has_followed = fall.followed_since.is_some_and(|since| now >= since + LAG);
+        let has_other_keys = !fall.follows_rise && !explains(fall.from);
+        if has_followed || has_other_keys || now >= fall.changing_since + CATCH_UP {
+            self.fall = None;
+            self.peak = own;
         }
     }
 }
@@ -221,6 +281,46 @@ mod tests {
     fn a_stale_report_changes_nothing() {
         let mut leader = Leader::settled(10 * MB, 120 * MB);
         assert_eq!([MB, 0, 100 * MB].map(|own| leader.stays(own, 120 * MB)), [12.0; 3]);
+    }
+
+    #[test]
+    fn a_replica_that_returns_with_its_former_keys_changes_nothing() {
+        // Its last report is kept while it is away, or forgotten.
+        for is_kept in [true, false] {
+            let mut leader = Leader::settled(400 * MB, 400 * MB);
+            if is_kept {
+                leader.stays(50 * MB, 400 * MB);
+            }
+            leader.now += 10 * CATCH_UP;
+            assert_eq!(leader.stays(50 * MB, 401 * MB), 1.0);
+            for reported in (5..=40).rev() {
+                assert_eq!(leader.sees(50 * MB, 10 * reported * MB), 1.0, "at {reported}0 MB");
+            }
+            assert_eq!(leader.stays(50 * MB, 50 * MB), 1.0);
+            assert_eq!(leader.stays(50 * MB, 100 * MB), 2.0, "it has followed");
+        }
+    }
+
+    #[test]
+    fn evictions_for_a_rise_cause_no_second_one_until_they_are_reported() {
+        let mut leader = Leader::settled(40 * MB, 40 * MB);
+        assert_eq!(leader.sees(40 * MB, 160 * MB), 4.0);
+        for reported in 161..260 {
+            assert_eq!(leader.sees(10 * MB, reported * MB), 4.0, "at {reported} MB");
+        }
+        assert_eq!(leader.stays(10 * MB, 40 * MB), 4.0);
+        assert_eq!(leader.stays(10 * MB, 50 * MB), 5.0);
+    }
+
+    #[test]
+    fn keys_of_another_kind_count_after_a_fall_if_they_outgrow_the_former_ones_or_last() {
+        let mut leader = Leader::settled(400 * MB, 400 * MB);
+        assert_eq!([leader.stays(50 * MB, 300 * MB), leader.stays(50 * MB, 600 * MB)], [1.0, 12.0]);
+        let mut leader = Leader::settled(400 * MB, 400 * MB);
+        for step in 0..400 {
+            leader.sees(50 * MB, 100 * MB + step);
+        }
+        assert_eq!(leader.ratio.get().round(), 2.0);
     }
 
     #[test]

@@ -65,15 +65,34 @@ async fn compact(mut members: Vec<Arc<Inside>>, need: Need) {
         tracing::debug!(%error, "the log's last file stays");
     }
     members.sort_by_cached_key(|member| Reverse(member.kept.need().excess()));
+    let saves_all = frees_more_than_it_writes(&members);
     for member in members {
-        let Some((wal, key)) = member.log.behind_it() else { continue };
         // Before the decision: the snapshot that has the turn may do all that is needed.
         let Ok(turn) = member.saving.acquire().await else { return };
-        let held = wal.since(key, member.kept.newest().map_or(0, |covered| covered + 1));
-        let frees_more_than_it_writes = member.has_unsaved_entries() && held > member.kept.newest_bytes();
-        if member.has_state() && (member.kept.need().contributes() || frees_more_than_it_writes) {
-            save_in_turn(&member, held, turn).await;
+        let is_wanted = member.kept.need().contributes() || saves_all && member.has_unsaved_entries();
+        // The snapshots before this one may have used the room up.
+        if is_wanted && member.has_state() && member.kept.budget.allows_snapshots() {
+            save_in_turn(&member, held_log(&member), turn).await;
         }
         member.release_covered();
     }
+}
+
+/// Whether the members that have not shrunk are worth saving too. They share the log, so it goes only if all of them are saved.
+fn frees_more_than_it_writes(members: &[Arc<Inside>]) -> bool {
+    let mut freed = 0;
+    let mut written = 0;
+    for member in members {
+        if member.has_state() && member.has_unsaved_entries() && !member.kept.need().contributes() {
+            freed = held_log(member).max(freed);
+            written += member.kept.newest_bytes();
+        }
+    }
+    freed > written
+}
+
+/// Bytes of the node's log that stay because the member's newest snapshot does not cover them.
+fn held_log(member: &Inside) -> u64 {
+    let uncovered = member.kept.newest().map_or(0, |covered| covered + 1);
+    member.log.behind_it().map_or(0, |(wal, key)| wal.since(key, uncovered))
 }

@@ -38,8 +38,6 @@ pub struct Status {
     pub seen: u64,
     /// How many of them are saved.
     pub saved: u64,
-    /// Bytes of memory that the keys took when they were saved, or loaded.
-    pub memory: u64,
     /// The options of the last SHUTDOWN or signal.
     pub at_end: AtEnd,
 }
@@ -119,12 +117,9 @@ impl Saves {
         });
     }
 
-    /// Notes that the first so many changes are saved, with keys that take so much `memory`.
-    pub fn cover(&self, changes: u64, memory: u64) {
-        self.note(|status| {
-            status.saved = changes;
-            status.memory = memory;
-        });
+    /// Notes that the first so many changes are saved.
+    pub fn cover(&self, changes: u64) {
+        self.note(|status| status.saved = changes);
     }
 
     /// Notes the options of a SHUTDOWN or a signal.
@@ -134,18 +129,9 @@ impl Saves {
 
     /// Whether one of these points is reached.
     pub fn is_due(&self, points: &[SavePoint], now: Millis) -> bool {
-        self.reaches(points, now, |point| point.changes)
-    }
-
-    /// Whether the time of one of them has passed, with any change at all.
-    pub fn has_waited(&self, points: &[SavePoint], now: Millis) -> bool {
-        self.reaches(points, now, |_| 1)
-    }
-
-    fn reaches(&self, points: &[SavePoint], now: Millis, changes: impl Fn(&SavePoint) -> u64) -> bool {
         let status = self.status.borrow();
         let seconds = now.saturating_sub(status.succeeded) / 1000;
-        let is_reached = |point: &SavePoint| seconds >= point.seconds && status.changes() >= changes(point);
+        let is_reached = |point: &SavePoint| seconds >= point.seconds && status.changes() >= point.changes;
         status.since.is_none()
             && status.changes() > 0
             && (status.failed.is_none() || now >= status.ended + RETRY)
@@ -209,15 +195,13 @@ mod tests {
         assert!(!saves.is_due(&points, 1_000_000), "nothing has changed");
         saves.look(99);
         assert!(!saves.is_due(&points, 100_000) && saves.is_due(&points, 900_000));
-        assert!(!saves.has_waited(&points, 59_999) && saves.has_waited(&points, 60_000));
-        assert!(!saves.has_waited(&[], 1_000_000));
         saves.look(100);
         assert!(!saves.is_due(&points, 59_999) && saves.is_due(&points, 60_000));
         assert!(!saves.is_due(&[], 1_000_000), "never, if nobody wants it");
         assert!(saves.ask(60_000) && !saves.is_due(&points, 61_000), "it is being done");
         saves.end(Err("no room".into()), 61_000);
         assert!(!saves.is_due(&points, 65_999) && saves.is_due(&points, 66_000), "not again at once");
-        saves.cover(100, 0);
+        saves.cover(100);
         assert!(!saves.is_due(&points, 1_000_000));
     }
 }
