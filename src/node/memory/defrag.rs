@@ -1,12 +1,14 @@
 //! Active defragmentation: a thread that moves keys out of the allocator's sparse slabs, in every replica of this node.
 //!
-//! [`pace`] says when and how fast, [`sparse`] from which slabs, and the keyspace's [`Relocation`] moves. The work has a thread of
-//! its own because that can do without the allocator's cache, which would hand each region that is freed out again at once.
+//! [`pace`] says when and how fast, [`sparse`] from which slabs, [`tables`] when tables shrink, and the keyspace's [`Relocation`]
+//! moves. The work has a thread of its own because that can do without the allocator's cache, which would hand each region that is
+//! freed out again at once.
 
 #![allow(unsafe_code)]
 
 mod pace;
 mod sparse;
+mod tables;
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
@@ -15,31 +17,36 @@ use std::time::{Duration, Instant};
 
 use slotcast_event_loop::class::Class;
 use slotcast_keyspace::Keyspace;
+use slotcast_keyspace::memory::discard;
 use slotcast_keyspace::memory::record::keep_spares;
 use slotcast_keyspace::memory::relocation::{Relocated, Relocation};
+use slotcast_keyspace::memory::totals::Usage;
 use slotcast_session::context::Context;
 use slotcast_session::shared::allocator::{Allocator, Slabs, flush_thread_cache, size_classes};
 use tokio::runtime::Handle;
 use tracing::{debug, warn};
 
-use crate::node::memory::defrag::pace::{Backoff, Outcome, effort, rest};
+use crate::node::memory::defrag::pace::{Backoff, Outcome, effort, effort_bounds, rest};
 use crate::node::memory::defrag::sparse::Sparse;
+use crate::node::memory::defrag::tables::Tables;
 
 /// Between two looks at the allocator.
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+/// The same while the keys' usage stays as it is. A look takes each of the allocator's locks.
+const IDLE_LOOK_INTERVAL: Duration = Duration::from_secs(1);
 /// Work between two rests. It is short for the sake of requests that wait for this thread's core.
 const SLICE: Duration = Duration::from_micros(250);
 /// A slice that took longer was held up by something else, and earns no longer rest.
 const LONGEST_SLICE: Duration = Duration::from_millis(2);
 /// A busy machine wakes the thread late. Up to so much of that is taken off the next rests, or a pass would get a fraction of its effort.
 const MAX_OVERSLEPT: Duration = Duration::from_millis(1);
-/// Tables are fitted once the number of keys has fallen by this part. While it stays, they would only grow again.
-const FALLEN_PART: u64 = 16;
-/// Between two counts of the tables' slack, which read every slot.
-const SLACK_INTERVAL: Duration = Duration::from_secs(1);
+/// The least rest at a busy slot, in which a parked request gets to poll its lock.
+const BUSY_REST: Duration = Duration::from_millis(2);
 
 /// Starts the thread. To be called in the runtime that keeps the house.
 pub fn start(context: Arc<Context>) -> Result<(), String> {
+    // What a sleeping thread has in its cache would hold slabs that no pass can empty.
+    discard::before_sleep(flush_thread_cache);
     let housekeeping = Handle::current();
     let run = move || {
         let Some(slabs) = Slabs::for_this_thread() else {
@@ -47,7 +54,16 @@ pub fn start(context: Arc<Context>) -> Result<(), String> {
         };
         let started = Instant::now();
         let tables = Tables::default();
-        Defrag { context, slabs, housekeeping, started, backoff: Backoff::default(), tables }.run();
+        Defrag {
+            context,
+            slabs,
+            housekeeping,
+            started,
+            backoff: Backoff::default(),
+            tables,
+            last_look: None,
+        }
+        .run();
     };
     let spawned = std::thread::Builder::new().name("defrag".into()).spawn(run);
     spawned.map(drop).map_err(|error| format!("cannot start a thread: {error}"))
@@ -60,30 +76,8 @@ struct Defrag {
     started: Instant,
     backoff: Backoff,
     tables: Tables,
-}
-
-/// What the slots' tables take too much since keys have gone.
-#[derive(Default)]
-struct Tables {
-    /// The most keys since the tables were last fitted.
-    most_keys: u64,
-    /// The last count: when, for how many keys, and the bytes.
-    counted: Option<(Instant, u64, u64)>,
-}
-
-impl Tables {
-    /// The bytes that fitting them would save; 0 unless the number of keys has fallen.
-    fn slack(&mut self, keyspaces: &[Arc<Keyspace>], now: Instant) -> u64 {
-        let keys = keyspaces.iter().map(|keyspace| keyspace.usage().keys.max(0) as u64).sum();
-        self.most_keys = self.most_keys.max(keys);
-        if keys >= self.most_keys - self.most_keys / FALLEN_PART {
-            return 0;
-        }
-        if self.counted.is_none_or(|(at, then, _)| then != keys && now - at >= SLACK_INTERVAL) {
-            self.counted = Some((now, keys, keyspaces.iter().map(|keyspace| keyspace.table_slack()).sum()));
-        }
-        self.counted.map_or(0, |(_, _, slack)| slack)
-    }
+    /// When no pass was due, and at what usage.
+    last_look: Option<(Duration, Usage)>,
 }
 
 /// One pass over all keyspaces.
@@ -116,19 +110,27 @@ impl Defrag {
     /// Whether a pass was due.
     fn pass_if_due(&mut self) -> bool {
         let live = Arc::clone(&self.context.config.live());
-        let begun = Instant::now();
-        let keyspaces = self.keyspaces();
-        let slack = self.tables.slack(&keyspaces, begun);
         if !live.activedefrag {
             self.backoff = Backoff::default();
             return false;
         }
+        let begun = Instant::now();
+        let now = begun - self.started;
+        let keyspaces = self.keyspaces();
+        let usage = keyspaces.iter().fold(Usage::default(), |sum, keyspace| sum + keyspace.usage());
+        if self.last_look.is_some_and(|(at, then)| then == usage && now < at + IDLE_LOOK_INTERVAL) {
+            return false;
+        }
+        let count = || keyspaces.iter().map(|keyspace| keyspace.table_slack()).sum::<u64>();
+        let slack = self.tables.slack(usage, now, count);
         let before = Allocator::read();
-        let waste = self.backoff.closable(before.gaps(), begun - self.started) + slack;
-        let Some(effort) = effort(&live, waste, before.allocated) else { return false };
+        let waste = self.backoff.closable(before.gaps(), now) + slack;
+        let Some(effort) = effort(&live, waste, before.allocated) else {
+            self.last_look = Some((now, usage));
+            return false;
+        };
         if slack > 0 {
-            let keys = keyspaces.iter().map(|keyspace| keyspace.usage().keys.max(0) as u64).sum();
-            self.tables = Tables { most_keys: keys, counted: None };
+            self.tables.note_fitting(now);
         }
         let left =
             keyspaces.into_iter().map(|keyspace| (Arc::downgrade(&keyspace), Relocation::new(slack > 0)));
@@ -156,8 +158,9 @@ impl Defrag {
         let live = self.context.config.live();
         let allocator = Allocator::read();
         let gaps = self.backoff.closable(allocator.gaps(), self.started.elapsed());
-        let due = effort(&live, gaps, allocator.allocated).unwrap_or(live.active_defrag_cycle_min);
-        pass.effort = pass.effort.max(due).min(live.active_defrag_cycle_max);
+        let (least, most) = effort_bounds(&live);
+        let due = effort(&live, gaps, allocator.allocated).unwrap_or(least);
+        pass.effort = pass.effort.max(due).min(most);
         pass.sparse.follow(&size_classes(), self.backoff.is_thorough());
         self.context.metrics.defrag.effort.store(pass.effort.into(), Relaxed);
         live.activedefrag
@@ -169,7 +172,10 @@ impl Defrag {
             let begun = Instant::now();
             let done = self.work_slice(pass, begun + SLICE);
             let ended = Instant::now();
-            let due = rest((ended - begun).min(LONGEST_SLICE), pass.effort);
+            let mut due = rest((ended - begun).min(LONGEST_SLICE), pass.effort);
+            if pass.left.last().is_some_and(|(_, relocation)| relocation.is_held_up()) {
+                due = due.max(BUSY_REST);
+            }
             if due > overslept {
                 sleep(due - overslept);
             }
@@ -190,7 +196,7 @@ impl Defrag {
             if let Some(keyspace) = keyspace.upgrade() {
                 while !relocation.is_over() {
                     relocation.step(&keyspace, &mut is_loose, &mut done);
-                    if Instant::now() >= end {
+                    if relocation.is_held_up() || Instant::now() >= end {
                         return done;
                     }
                 }

@@ -9,6 +9,7 @@ const MAX_WAITING: usize = 1024;
 
 static WAITING: AtomicU64 = AtomicU64::new(0);
 static FREED: AtomicU64 = AtomicU64::new(0);
+static BEFORE_SLEEP: OnceLock<fn()> = OnceLock::new();
 
 /// How much was left to the freeing thread. A value counts as one, and so do all keys of a flush.
 #[derive(Clone, Copy, Debug, Default)]
@@ -24,6 +25,11 @@ pub fn discarded() -> Discarded {
     Discarded { waiting: WAITING.load(Relaxed), freed: FREED.load(Relaxed) }
 }
 
+/// Has the freeing thread call this whenever nothing is left to free. Only the first call counts.
+pub fn before_sleep(call: fn()) {
+    let _ = BEFORE_SLEEP.set(call);
+}
+
 /// The queue of the freeing thread. If the system refuses that thread, the next call tries again.
 fn freeing_thread() -> Option<&'static SyncSender<Box<dyn Send>>> {
     static FREEING: OnceLock<SyncSender<Box<dyn Send>>> = OnceLock::new();
@@ -33,7 +39,11 @@ fn freeing_thread() -> Option<&'static SyncSender<Box<dyn Send>>> {
             for rubbish in waiting {
                 drop(rubbish);
                 FREED.fetch_add(1, Relaxed);
-                WAITING.fetch_sub(1, Relaxed);
+                if WAITING.fetch_sub(1, Relaxed) == 1
+                    && let Some(call) = BEFORE_SLEEP.get()
+                {
+                    call();
+                }
             }
         };
         std::thread::Builder::new().name("discard".into()).spawn(free).ok()?;

@@ -9,6 +9,7 @@ use slotcast_wire::slot::SLOTS;
 
 use crate::Keyspace;
 use crate::brief_wait::BriefWait;
+use crate::lock_queue::Lock;
 use crate::memory::loose::IsLoose;
 use crate::memory::record::prefetch_record;
 use crate::memory::slot::Slot;
@@ -21,6 +22,8 @@ const BUCKETS_AT_ONCE: usize = 32;
 const ALLOCATIONS_AT_ONCE: u64 = 64;
 /// Rebuilding a table reads every key under the lock, so one with more keys is left as it is.
 const MAX_REBUILT: usize = 4096;
+/// A slot that so many steps in a row have found busy is left to the next pass, or it would keep this one from all slots behind it.
+const MAX_BUSY_STEPS: u32 = 100;
 
 /// One pass over a keyspace.
 #[derive(Debug, Default)]
@@ -35,6 +38,8 @@ pub struct Relocation {
     within: Option<usize>,
     /// Whether any allocation of the key at `bucket` has moved.
     has_moved: bool,
+    /// Steps in a row that have found the slot busy.
+    busy_steps: u32,
 }
 
 /// What steps have done.
@@ -71,7 +76,12 @@ impl Relocation {
         self.slot >= SLOTS
     }
 
-    /// Works under one slot's lock, for some microseconds as a rule. A busy slot is left to the next pass.
+    /// Whether the last step has found its slot busy. The caller should rest before the next one, which tries the same place.
+    pub fn is_held_up(&self) -> bool {
+        self.busy_steps > 0
+    }
+
+    /// Works under one slot's lock, for some microseconds as a rule.
     pub fn step(&mut self, keyspace: &Keyspace, is_loose: &mut IsLoose<'_>, done: &mut Relocated) {
         while !self.is_over() && keyspace.buckets(self.slot as u16) == 0 {
             self.leave_slot();
@@ -79,10 +89,15 @@ impl Relocation {
         if self.is_over() {
             return;
         }
+        // Parked requests only poll the lock, and would miss the moments between two steps.
+        if keyspace.parked.0.lock().contains_key(&Lock::Slot(self.slot as u16)) {
+            return self.note_busy();
+        }
         let Some(mut slot) = BriefWait::default().lock(keyspace, self.slot as u16) else {
-            return self.leave_slot();
+            return self.note_busy();
         };
-        let Some(_totals) = keyspace.exchanging.try_lock() else { return self.leave_slot() };
+        let Some(_totals) = keyspace.exchanging.try_lock() else { return self.note_busy() };
+        self.busy_steps = 0;
         if slot.buckets() != self.buckets {
             self.bucket = 0;
             self.buckets = slot.buckets();
@@ -94,8 +109,15 @@ impl Relocation {
             self.leave_slot();
         }
         keyspace.totals.add(Usage::of_bytes(grown));
-        // The next step may want the same slot at once, and would get it before a request that waits.
+        // The next step may want the same slot at once, and would get it before a thread that is blocked on it.
         MutexGuard::unlock_fair(slot);
+    }
+
+    fn note_busy(&mut self) {
+        self.busy_steps += 1;
+        if self.busy_steps >= MAX_BUSY_STEPS {
+            self.leave_slot();
+        }
     }
 
     fn leave_slot(&mut self) {

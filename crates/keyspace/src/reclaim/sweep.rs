@@ -2,6 +2,9 @@
 //!
 //! A record that stays in place is met once. A table that changes its size in the middle of a pass is begun again. A step ends
 //! at a busy slot, and the next one begins there.
+//!
+//! A table that is rebuilt at the same size, as by a [relocation](crate::memory::relocation), is not begun again. A record may then
+//! be met twice, or move behind the cursor and wait for the next pass.
 
 use slotcast_base::prefetch::prefetch;
 use slotcast_wire::slot::SLOTS;

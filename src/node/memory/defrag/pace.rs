@@ -13,17 +13,23 @@ const LEAST_GAIN: u64 = 1 << 20;
 const FIRST_RETRY: Duration = Duration::from_secs(10);
 const LONGEST_RETRY: Duration = Duration::from_secs(3600);
 
+/// The least and the greatest percentage of a core. The directives take any number, but a pass has to both work and rest.
+pub fn effort_bounds(live: &Live) -> (u32, u32) {
+    let most = live.active_defrag_cycle_max.clamp(1, 99);
+    (live.active_defrag_cycle_min.clamp(1, most), most)
+}
+
 /// The percentage of a core that so many wasted bytes deserve; `None`: they are too few for a pass.
 pub fn effort(live: &Live, waste: u64, allocated: u64) -> Option<u32> {
     let percent = waste as f64 * 100.0 / allocated.max(1) as f64;
     let lower = f64::from(live.active_defrag_threshold_lower);
-    if waste < live.active_defrag_ignore_bytes || percent < lower {
+    if waste < live.active_defrag_ignore_bytes.max(1) || percent < lower {
         return None;
     }
     let upper = f64::from(live.active_defrag_threshold_upper);
     let urgency = if percent >= upper { 1.0 } else { (percent - lower) / (upper - lower) };
-    let least = live.active_defrag_cycle_min.min(live.active_defrag_cycle_max);
-    Some(least + (f64::from(live.active_defrag_cycle_max - least) * urgency) as u32)
+    let (least, most) = effort_bounds(live);
+    Some(least + (f64::from(most - least) * urgency) as u32)
 }
 
 /// How long to rest after working, to take this percentage of the time.
@@ -111,6 +117,13 @@ mod tests {
         for (thresholds, cycles) in [((10, 10), (1, 25)), ((10, 0), (1, 25)), ((0, 100), (60, 25))] {
             assert_eq!(effort(&live(thresholds, cycles), 10 * MB, 100 * MB), Some(25));
         }
+    }
+
+    #[test]
+    fn extreme_settings_leave_both_work_and_rest() {
+        assert_eq!(effort_bounds(&live((2, 10), (0, 0))), (1, 1));
+        let live = Live { active_defrag_ignore_bytes: 0, ..live((0, 10), (0, 100)) };
+        assert_eq!([0, 1, 100 * MB].map(|waste| effort(&live, waste, 100 * MB)), [None, Some(1), Some(99)]);
     }
 
     #[test]

@@ -193,7 +193,35 @@ fn tables_shrink_to_those_of_a_fresh_keyspace() {
 }
 
 #[test]
-fn a_busy_slot_is_left_to_the_next_pass() {
+fn a_pass_waits_for_a_holder_and_for_parked_requests_and_goes_on_where_it_was() {
+    let keyspace = Keyspace::new();
+    for key in 0..200 {
+        write(&keyspace, 0, (0, 2 * key, 1));
+    }
+    let slot = slot_of(b"a");
+    let mut pass = Relocation::new(false);
+    let mut done = Relocated::default();
+    pass.step(&keyspace, &mut |_| false, &mut done);
+    let before = done;
+
+    let held = keyspace.lock(slot);
+    pass.step(&keyspace, &mut |_| false, &mut done);
+    assert!(pass.is_held_up());
+    drop(held);
+    keyspace.parked.0.lock().insert(Lock::Slot(slot), Arc::default());
+    pass.step(&keyspace, &mut |_| false, &mut done);
+    assert!(pass.is_held_up() && done == before);
+    keyspace.parked.0.lock().clear();
+
+    while !pass.is_over() {
+        pass.step(&keyspace, &mut |_| false, &mut done);
+        assert!(!pass.is_held_up());
+    }
+    assert_eq!(done.key_misses, 200);
+}
+
+#[test]
+fn a_slot_that_stays_busy_is_left_to_the_next_pass() {
     let keyspace = Keyspace::new();
     write(&keyspace, 0, (0, 0, 1));
     write(&keyspace, 0, (0, 1, 1));

@@ -75,6 +75,8 @@ impl Step<'_, '_> {
         }
         if let Some(names) = &mut container.index {
             relocate_box(names, std::mem::take, self.is_loose);
+            // One step covers the index of some thousand members. A larger one is a small part of its object, and stays.
+            names.positions.relocate(0, self.is_loose);
         }
         let take = |old: &mut Container| Container {
             name: old.name.take(),
