@@ -20,8 +20,8 @@ from .peers import not_installed, redis_8, valkey_9
 from .pipeline import send_to_all
 from .values import HASHES, LENGTHS, Shape, chosen_shapes, markdown
 
-# Both sides of each size at which a server changes a value's representation.
-SIZES = (1, 10, 128, 129, 512, 513, 2000, 100_000)
+# Both sides of each size at which a server changes a value's representation. slotcast does so for long text between 40 and 64.
+SIZES = (1, 10, 40, 64, 128, 129, 512, 513, 2000, 100_000)
 RATIO = "RSS / the smaller peer"
 GOAL = 1.15
 MEAN_GOAL = 0.95

@@ -27,8 +27,8 @@ pub struct Due {
 /// See the module's documentation.
 #[derive(Clone, Debug, Default)]
 pub struct Agenda {
-    /// None is empty.
-    blocks: Vec<Arc<Vec<Due>>>,
+    /// None is empty. Each stands with its first deadline, so that a search reads the entries of few.
+    blocks: Vec<(Millis, Arc<Vec<Due>>)>,
     counts: Counts,
     len: usize,
     /// Of the blocks' entries.
@@ -49,45 +49,48 @@ impl Agenda {
 
     /// The earliest deadline.
     pub fn earliest(&self) -> Option<Millis> {
-        Some(self.blocks.first()?.first()?.deadline)
+        self.blocks.first().map(|(earliest, _)| *earliest)
     }
 
     /// How many deadlines are at or before a time.
     pub fn count_until(&self, time: Millis) -> usize {
-        if self.earliest().is_none_or(|earliest| earliest > time) {
-            return 0;
-        }
-        let (block, at) = self.seek(|due| due.deadline <= time);
-        self.counts.before(block) + at
+        let begun = self.blocks.partition_point(|(earliest, _)| *earliest <= time);
+        let Some(block) = begun.checked_sub(1) else { return 0 };
+        self.counts.before(block) + self.blocks[block].1.partition_point(|due| due.deadline <= time)
     }
 
     /// The entries at some ranks.
     pub fn range(&self, ranks: Range<usize>) -> impl Iterator<Item = Due> {
         let (block, at) = self.counts.locate(ranks.start);
-        self.blocks[block..].iter().flat_map(|block| block.iter().copied()).skip(at).take(ranks.len())
+        self.blocks[block..]
+            .iter()
+            .flat_map(|(_, entries)| entries.iter().copied())
+            .skip(at)
+            .take(ranks.len())
     }
 
-    /// The place behind the last entry that `before` admits, in that entry's block; it must be true for a beginning of the order.
-    fn seek(&self, before: impl Fn(Due) -> bool) -> (usize, usize) {
-        let block = self.blocks.partition_point(|block| before(block[0])).saturating_sub(1);
-        (block, self.blocks.get(block).map_or(0, |entries| entries.partition_point(|due| before(*due))))
-    }
-
-    /// The place behind a row's entry, or where it belongs. `is_before`: whether the name of the row at a position comes before
-    /// this row's.
-    fn behind(&self, row: Due, is_before: impl Fn(u32) -> bool) -> (usize, usize) {
+    /// The block in which a row's entry is or belongs. `is_before`: whether the name of the row at a position comes before this row's.
+    fn block_of(&self, row: Due, is_before: &impl Fn(u32) -> bool) -> usize {
         let Due { deadline, position } = row;
-        self.seek(|due| {
-            due.deadline < deadline
-                || due.deadline == deadline && (due.position == position || is_before(due.position))
-        })
+        let is_reached = |first: u32| first == position || is_before(first);
+        let begun = self.blocks.partition_point(|(earliest, entries)| {
+            *earliest < deadline || *earliest == deadline && is_reached(entries[0].position)
+        });
+        begun.saturating_sub(1)
+    }
+
+    /// The block and the place in it of a row's entry. Walking the block costs less than looking names up.
+    fn find(&self, row: Due, is_before: impl Fn(u32) -> bool) -> Option<(usize, usize)> {
+        let block = self.block_of(row, &is_before);
+        Some((block, self.blocks.get(block)?.1.iter().position(|due| due.position == row.position)?))
     }
 
     fn change<R>(&mut self, block: usize, change: impl FnOnce(&mut Vec<Due>) -> R) -> R {
-        let entries = &mut self.blocks[block];
+        let (earliest, entries) = &mut self.blocks[block];
         self.len -= entries.len();
         self.heap -= granted_to(entries);
         let result = change(Arc::make_mut(entries));
+        *earliest = entries.first().map_or(0, |first| first.deadline);
         self.len += entries.len();
         self.heap += granted_to(entries);
         self.counts.set(block, entries.len());
@@ -104,7 +107,7 @@ impl Agenda {
 
     fn open_block(&mut self, block: usize) {
         make_room(&mut self.blocks, 1);
-        self.blocks.insert(block, Arc::default());
+        self.blocks.insert(block, (0, Arc::default()));
         self.counts.insert(block);
     }
 
@@ -123,11 +126,18 @@ impl Agenda {
 
     /// Puts in a row that is not there yet.
     pub fn insert(&mut self, row: Due, is_before: impl Fn(u32) -> bool) {
-        let (mut block, mut at) = self.behind(row, is_before);
+        let mut block = self.block_of(row, &is_before);
         if self.blocks.is_empty() {
             self.open_block(0);
         }
-        if self.blocks[block].len() == BLOCK {
+        let entries = &self.blocks[block].1;
+        let comes_first = |due: &Due| {
+            due.deadline < row.deadline || due.deadline == row.deadline && is_before(due.position)
+        };
+        // A new deadline is mostly the latest.
+        let is_last = entries.last().is_none_or(comes_first);
+        let mut at = if is_last { entries.len() } else { entries.partition_point(comes_first) };
+        if entries.len() == BLOCK {
             // Where deadlines come in order, blocks stay full.
             let kept = if at == BLOCK && block + 1 == self.blocks.len() { BLOCK } else { BLOCK / 2 };
             self.open_block(block + 1);
@@ -142,15 +152,15 @@ impl Agenda {
 
     /// Takes a row out, which must be there.
     pub fn remove(&mut self, row: Due, is_before: impl Fn(u32) -> bool) {
-        let (block, behind) = self.behind(row, is_before);
+        let Some((block, at)) = self.find(row, is_before) else { return };
         let left = self.change(block, |entries| {
-            entries.remove(behind - 1);
+            entries.remove(at);
             trim(entries);
             entries.len()
         });
-        if left == 0 || self.blocks.get(block + 1).is_some_and(|next| left + next.len() <= BLOCK / 2) {
+        if left == 0 || self.blocks.get(block + 1).is_some_and(|(_, next)| left + next.len() <= BLOCK / 2) {
             self.hand_on(block, 0);
-            self.heap -= granted_to(&self.blocks.remove(block));
+            self.heap -= granted_to(&self.blocks.remove(block).1);
             self.counts.remove(block);
             trim(&mut self.blocks);
         }
@@ -158,8 +168,8 @@ impl Agenda {
 
     /// Notes that a row, which must be there, is about to move to another position.
     pub fn follow(&mut self, row: Due, to: u32, is_before: impl Fn(u32) -> bool) {
-        let (block, behind) = self.behind(row, is_before);
-        self.change(block, |entries| entries[behind - 1].position = to);
+        let Some((block, at)) = self.find(row, is_before) else { return };
+        self.change(block, |entries| entries[at].position = to);
     }
 
     /// One step of [`Collection::relocate`](crate::types::collection::Collection::relocate).
@@ -169,7 +179,7 @@ impl Agenda {
             self.counts.relocate(is_loose);
         }
         let (blocks, next) = step(from, self.blocks.len());
-        for block in &mut self.blocks[blocks] {
+        for (_, block) in &mut self.blocks[blocks] {
             if let Some(entries) = relocate_arc(block, is_loose) {
                 relocate_vec(entries, is_loose);
             }

@@ -13,6 +13,7 @@
 use std::borrow::Cow;
 use std::ops::Range;
 
+use slotcast_base::prefetch::prefetch;
 use smallvec::SmallVec;
 
 use crate::containers::allocation::{copy_of, granted, granted_to, make_room, trim};
@@ -149,6 +150,16 @@ impl Packed {
         self.iter_from(position).next()
     }
 
+    /// Starts fetching the heads, and the place where the cell at a position is if all have one size.
+    #[inline]
+    pub fn prefetch(&self, position: usize) {
+        let contents = self.size() - self.len();
+        let likely = (contents * position).checked_div(self.len()).unwrap_or(0);
+        for offset in [likely, contents, self.size().saturating_sub(1)] {
+            prefetch(self.bytes.as_ptr().wrapping_add(offset));
+        }
+    }
+
     /// The number of the row of `EACH` cells that begins with this one.
     pub fn find<const EACH: usize>(&self, key: Cell<'_>) -> Option<usize> {
         let cells = self.iter();
@@ -215,6 +226,23 @@ impl Packed {
     /// Takes the cells at some positions out.
     pub fn remove(&mut self, positions: Range<usize>) {
         self.open(positions, 0, 0, std::iter::empty());
+    }
+
+    /// Takes so many last cells out, and keeps their room unless that is most of it.
+    pub fn pop(&mut self, count: usize) {
+        let (kept, _) = self.iter().split_at(self.len() - count);
+        let contents = kept.contents.len();
+        let heads = self.size() - self.len()..self.size() - count;
+        let apart = kept.apart.len()..self.iter().apart.len();
+        self.replace_apart(apart, std::iter::empty());
+        self.len = heads.len() as u32;
+        let bytes = self.bytes.to_mut();
+        let size = contents + heads.len();
+        shift(bytes, heads, contents);
+        bytes.truncate(size);
+        if size < bytes.capacity() / 4 {
+            trim(bytes);
+        }
     }
 
     /// Takes a row of `EACH` cells out, which must be there, and moves the last row into the gap.
@@ -574,7 +602,11 @@ mod tests {
                         model.swap(at / 2 * 2 + 1, last + 1);
                         model.drain(last..last + 2);
                     }
-                    2 => packed.relocate(&mut |_| true),
+                    2 if count < 128 => packed.relocate(&mut |_| true),
+                    2 => {
+                        packed.pop(positions.len());
+                        model.truncate(model.len() - positions.len());
+                    }
                     _ => {
                         packed.splice(positions.clone(), &cells, [SHORT, IN_SMALL, usize::MAX][usize::from(step % 3)]);
                         model.splice(positions, texts.clone());

@@ -5,6 +5,8 @@
 
 use std::sync::Arc;
 
+use slotcast_base::prefetch::prefetch;
+
 use crate::containers::allocation::{granted_to, granted_to_arc, make_room, relocate_arc, step, trim};
 use crate::containers::cell::Cell;
 use crate::containers::index::Index;
@@ -30,7 +32,9 @@ pub struct Table<const EACH: usize> {
 /// The cells of a page from a row on.
 #[inline]
 fn cells_at<const EACH: usize>(pages: &[Arc<Packed>], position: usize) -> Cells<'_> {
-    pages[position / PAGE].iter_from(position % PAGE * EACH)
+    let page = &pages[position / PAGE];
+    page.prefetch(position % PAGE * EACH);
+    page.iter_from(position % PAGE * EACH)
 }
 
 #[inline]
@@ -102,6 +106,21 @@ impl<const EACH: usize> Table<EACH> {
         self.change(position, |page, at| page.splice(at + column..at + column + cells.len(), cells, SHORT));
     }
 
+    /// Starts fetching what the removal of a key will change. Its row and the last one are each several cache misses away, which
+    /// overlap this way.
+    #[inline]
+    pub fn prefetch_removal(&self, key: Cell<'_>) {
+        let Some(last) = self.len.checked_sub(1) else { return };
+        let prefetch_row = |position: usize| self.pages[position / PAGE].prefetch(position % PAGE * EACH);
+        prefetch_row(last);
+        if let Some(position) = self.index.candidates(key.spot()).next() {
+            prefetch_row(*position as usize);
+            if let Some(moved) = self.index.candidates(self.key(last as u32).spot()).next() {
+                prefetch(std::ptr::from_ref(moved).cast());
+            }
+        }
+    }
+
     /// Takes the row at a position out, which must be there, and moves the last one into the gap.
     pub fn swap_remove(&mut self, position: usize) {
         let last = self.len - 1;
@@ -120,7 +139,7 @@ impl<const EACH: usize> Table<EACH> {
             let moved = last_page.iter_from(last % PAGE * EACH);
             self.change(position, |page, at| page.splice_from(at..at + EACH, &moved));
             drop(last_page);
-            self.change(last, |page, at| page.remove(at..at + EACH));
+            self.change(last, |page, _| page.pop(EACH));
         }
         self.len = last;
         if last.is_multiple_of(PAGE) {

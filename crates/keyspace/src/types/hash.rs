@@ -338,7 +338,11 @@ impl Hash {
 
     /// Removes a field; true if it was there. Who finds it past its deadline leaves it to the removal that comes.
     pub fn remove(&mut self, field: &[u8], now: Millis) -> bool {
-        let found = self.find(Cell::of(field)).filter(|(_, row)| !row.has_lapsed(now));
+        let field = Cell::of(field);
+        if let Hash::Large(large) = self {
+            large.table.prefetch_removal(field);
+        }
+        let found = self.find(field).filter(|(_, row)| !row.has_lapsed(now));
         let Some((position, Row { deadline, .. })) = found else { return false };
         self.remove_at(position, deadline);
         self.forget(deadline);

@@ -81,7 +81,11 @@ impl Set {
 
     /// Removes a member; true if it was there.
     pub fn remove(&mut self, member: &[u8]) -> bool {
-        self.position(Cell::of(member)).map(|position| self.remove_at(position)).is_some()
+        let member = Cell::of(member);
+        if let Set::Large(table) = self {
+            table.prefetch_removal(member);
+        }
+        self.position(member).map(|position| self.remove_at(position)).is_some()
     }
 
     /// Removes the member at a position, which must be there.
