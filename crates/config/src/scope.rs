@@ -1,21 +1,20 @@
-//! Whether a directive belongs to one node or to all: a column of the table of directives.
+//! Whether a name belongs to one node or to all, by a column of the table of directives.
 
-use crate::table::{self, DIRECTIVES};
+use crate::table::{self, DIRECTIVES, Scope};
 use crate::unused;
 
-/// Whom a directive concerns. It says where a CONFIG SET at the standalone port goes, and what `CLUSTER HEALTH` compares.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Scope {
-    /// It says where one node is, or fits it to its machine. CONFIG SET stays at the node that is asked.
-    Node,
-    /// CONFIG SET goes to all nodes. They may differ, or are compared in a way of their own, as for `maxmemory` and secrets.
-    All,
-    /// Like `All`, and a client would notice which node serves it if they differed. Health compares the values and shows them.
-    Agreed,
+/// Whether CONFIG SET of this name stays at the node that is asked.
+pub fn is_of_one_node(name: &[u8]) -> bool {
+    of(name) == Scope::Node
+}
+
+/// The directives whose values health compares between nodes.
+pub fn agreed() -> Vec<&'static str> {
+    names(Scope::Agreed)
 }
 
 /// The scope of a name, in either case. An unknown one is for all nodes, so that each gets to refuse it.
-pub fn of(name: &[u8]) -> Scope {
+fn of(name: &[u8]) -> Scope {
     let name = String::from_utf8_lossy(name).to_ascii_lowercase();
     match table::find(&name) {
         Some(row) => row.scope,
@@ -26,7 +25,7 @@ pub fn of(name: &[u8]) -> Scope {
 }
 
 /// The directives of this scope, in the table's order.
-pub fn names(scope: Scope) -> Vec<&'static str> {
+fn names(scope: Scope) -> Vec<&'static str> {
     DIRECTIVES.iter().filter(|row| row.scope == scope).map(|row| row.name).collect()
 }
 

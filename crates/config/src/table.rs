@@ -5,9 +5,20 @@
 //! A name that redis.conf has means what it means there. Which struct a row points into says whether CONFIG SET may
 //! change it: the compiler keeps that promise.
 
+use self::Scope::{Agreed, All, Node};
 use crate::field::Field;
-use crate::scope::Scope::{self, Agreed, All, Node};
 use crate::setting::{Live, Startup};
+
+/// Whom a directive concerns. It says where a CONFIG SET at the standalone port goes, and what `CLUSTER HEALTH` compares.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Scope {
+    /// It says where one node is, or fits it to its machine. CONFIG SET stays at the node that is asked.
+    Node,
+    /// CONFIG SET goes to all nodes. They may differ, or are compared in a way of their own, as for `maxmemory` and secrets.
+    All,
+    /// Like `All`, and a client would notice which node serves it if they differed. Health compares the values and shows them.
+    Agreed,
+}
 
 /// One directive.
 pub struct Directive {

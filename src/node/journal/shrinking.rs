@@ -3,12 +3,11 @@
 use slotcast_base::shrinkage::Need;
 use slotcast_config::setting::Live;
 
-use crate::node::single::first;
-use crate::server::Server;
+use crate::server::{SINGLE, Server};
 
 /// What a replay needs and what the keys take; nothing where there is no journal, or the directives allow no automatic rewrite.
 pub fn need(server: &Server, live: &Live) -> Need {
-    let Ok(first) = first(&server.context.keyspaces) else { return Need::default() };
+    let Some(first) = server.context.keyspaces.load().get(&SINGLE).cloned() else { return Need::default() };
     if !live.appendonly || !server.journal.has_base() || live.auto_aof_rewrite_percentage == 0 {
         return Need::default();
     }

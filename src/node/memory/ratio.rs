@@ -64,6 +64,8 @@ struct Fall {
     changing_since: Instant,
     /// Since when the size here explains the reports.
     followed_since: Option<Instant>,
+    /// When the reported size last fell.
+    dropped: Option<Instant>,
 }
 
 #[derive(Debug)]
@@ -182,8 +184,14 @@ impl Ratio {
         self.peak = if changed == now { most } else { peak };
         if self.fall.is_none() && peak >= MIN_BYTES && own < peak - peak / FALL_PART {
             let follows_rise = self.risen.is_some_and(|risen| now < risen + RESPONSE);
-            self.fall =
-                Some(Fall { from: peak, follows_rise, changed, changing_since: now, followed_since: None });
+            self.fall = Some(Fall {
+                from: peak,
+                follows_rise,
+                changed,
+                changing_since: now,
+                followed_since: None,
+                dropped: None,
+            });
         }
         let Some(fall) = &mut self.fall else { return };
         fall.from = fall.from.max(peak);
@@ -191,6 +199,13 @@ impl Ratio {
             fall.changing_since = now;
         }
         fall.changed = changed;
+        if changed == now && seen.change.to < seen.change.from {
+            fall.dropped = Some(now);
+        }
+        // The other replica has applied the evictions. What it has too much of then, it really needs.
+        let has_evicted = fall.follows_rise
+            && seen.rebuild.is_none()
+            && fall.dropped.is_some_and(|at| now >= at + RESPONSE);
         let value = self.value;
         let explains = |bytes: u64| reported as f64 <= bytes.max(MIN_BYTES) as f64 * value * SLACK;
         // A replica that loads its former keys passes today's size on the way.
@@ -198,7 +213,7 @@ impl Ratio {
         fall.followed_since = is_followed.then_some(fall.followed_since.unwrap_or(now));
         let has_followed = fall.followed_since.is_some_and(|since| now >= since + LAG);
         let has_other_keys = !fall.follows_rise && !explains(fall.from);
-        if has_followed || has_other_keys || now >= fall.changing_since + CATCH_UP {
+        if has_followed || has_evicted || has_other_keys || now >= fall.changing_since + CATCH_UP {
             self.fall = None;
             self.peak = own;
         }
@@ -376,5 +391,16 @@ mod tests {
                 assert!(expected.contains(&percent), "{percent} % in step {step} of phase {phase}");
             }
         }
+    }
+
+    #[test]
+    fn a_rise_that_was_too_small_goes_on_once_its_evictions_are_applied() {
+        let mut leader = Leader::settled(400 * MB, 400 * MB);
+        leader.sees(420 * MB, 640 * MB);
+        let first = leader.sees(263 * MB, 640 * MB);
+        assert!((1.5..1.6).contains(&first), "{first}");
+        leader.stays(263 * MB, 483 * MB);
+        let second = leader.stays(263 * MB, 483 * MB);
+        assert!((1.8..1.9).contains(&second), "{second}");
     }
 }

@@ -14,7 +14,7 @@ use futures::future::join_all;
 use slotcast_base::id::NodeId;
 use slotcast_command::argument::is_word;
 use slotcast_command::error::CommandError;
-use slotcast_config::scope::{self, Scope};
+use slotcast_config::scope;
 use slotcast_net::bus::Bus;
 use slotcast_net::bus::call::{BusError, Lane, Peer};
 use slotcast_session::Session;
@@ -224,7 +224,7 @@ fn is_config_set(request: Args<'_>) -> bool {
 fn for_other_nodes(request: Args<'_>) -> OwnedArgs {
     let words: Vec<&[u8]> = request.iter().collect();
     let (command, pairs) = words.split_at(words.len().min(2));
-    let shared = pairs.chunks(2).filter(|pair| scope::of(pair[0]) != Scope::Node);
+    let shared = pairs.chunks(2).filter(|pair| !scope::is_of_one_node(pair[0]));
     command.iter().chain(shared.flatten()).copied().collect()
 }
 

@@ -2,7 +2,7 @@
 
 use parking_lot::Mutex;
 use slotcast_config::Config;
-use slotcast_config::scope::{self, Scope};
+use slotcast_config::scope;
 use slotcast_config::setting::{Choice, EvictionPolicy, Live};
 use slotcast_net::bus::Bus;
 use slotcast_session::context::Context;
@@ -56,7 +56,7 @@ impl SettingsReport {
         }
         Settings {
             plain: config
-                .matching(&scope::names(Scope::Agreed))
+                .matching(&scope::agreed())
                 .into_iter()
                 .map(|(name, value)| (name.to_owned(), value))
                 .collect(),
