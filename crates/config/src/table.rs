@@ -243,7 +243,7 @@ pub static DIRECTIVES: &[Directive] = &[
         "yes: move keys in the background to close the gaps that removed keys leave in memory, so that it returns to the system."),
     live("active-defrag-ignore-bytes", All, "4mb", Field::Bytes(|s| &mut s.active_defrag_ignore_bytes, 0, i64::MAX as u64),
         "Gaps of fewer bytes than this are left alone."),
-    live("active-defrag-threshold-lower", All, "2", Field::Number(|s| &mut s.active_defrag_threshold_lower, 0, INT_MAX as u32),
+    live("active-defrag-threshold-lower", All, "1", Field::Number(|s| &mut s.active_defrag_threshold_lower, 0, INT_MAX as u32),
         "So are gaps below this percentage of the allocated memory."),
     live("active-defrag-threshold-upper", All, "10", Field::Number(|s| &mut s.active_defrag_threshold_upper, 0, INT_MAX as u32),
         "The percentage from which on closing them gets the greatest effort."),
