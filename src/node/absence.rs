@@ -68,6 +68,51 @@ pub async fn watch(server: Arc<Server>, bus: Bus) -> Option<()> {
     }
 }
 
+/// Whether this node is the Sentinels' master. One that has just started may know an old record.
+fn is_master(server: &Server, view: &View) -> bool {
+    view.topology.sentinel_master == Some(view.me)
+        && !view.stopping.contains(&view.me)
+        && !server.context.users.table().is_behind
+}
+
+fn fence_replaced_master(server: &Server) {
+    // No Sentinel has sent these away, and messages are kept through a short partition.
+    let clients = server.fence.close(&server.context, |client| {
+        let profile = client.profile.lock();
+        !profile.port.sentinel && (profile.port.standalone || !profile.is_subscriber())
+    });
+    warn!(clients, "the Sentinels gave this master up in a partition: its connections are closed unread");
+}
+
+/// What held when the Sentinels' master sent writes to a leader.
+///
+/// Each node notices a silence at its own moment. So a short partition can end after the others have replaced the master, and before
+/// that has missed them. It then learns of it only from the leader's refusal.
+pub struct SentAsMaster {
+    epoch: u64,
+    last_fenced: u64,
+}
+
+impl SentAsMaster {
+    /// `None` on any other node.
+    pub fn now(server: &Server) -> Option<Self> {
+        let view = server.context.view().filter(|view| is_master(server, view))?;
+        Some(Self { epoch: view.topology.epoch, last_fenced: server.fence.last_client() })
+    }
+
+    /// To be called when the leader turns out to have given this node up, before the writes are sent again. `None`: it does not say
+    /// whom it names, so they must not pass yet.
+    pub async fn fence_if_replaced(self, server: &Server, bus: &Bus, leader: NodeId) -> Option<()> {
+        let named = opinions::ask(server, bus, leader).await?.master;
+        let is_replaced = named.is_some_and(|(epoch, master)| epoch > self.epoch && master != bus.me());
+        let is_on = !server.context.clients.are_unfenced.load(Relaxed);
+        if is_on && is_replaced && server.fence.last_client() == self.last_fenced {
+            fence_replaced_master(server);
+        }
+        Some(())
+    }
+}
+
 impl Watch {
     async fn look(&mut self, view: Arc<View>) {
         let server = self.server.clone();
@@ -82,26 +127,14 @@ impl Watch {
                 "this node stood still for {stall} ms and was given up: its connections are closed unread"
             );
         } else if is_on && self.was_replaced(&view).await {
-            // No Sentinel has sent these away, and messages are kept through a short partition.
-            let clients = server.fence.close(context, |client| {
-                let profile = client.profile.lock();
-                !profile.port.sentinel && (profile.port.standalone || !profile.is_subscriber())
-            });
-            warn!(
-                clients,
-                "the Sentinels gave this master up in a partition: its connections are closed unread"
-            );
+            fence_replaced_master(&server);
         }
         let mut leaders = view.topology.shards.keys().filter_map(|shard| view.master(*shard));
         if is_cut_off(&view) || leaders.any(|leader| view.unreachable.contains(&leader)) {
             let patience = context.config.live().cluster_park_timeout.max(OUTCOME_TIMEOUT);
             self.hindered_until = self.awake + patience.as_millis() as Millis;
         }
-        // A node that has just started may know an old record.
-        let is_exposed = view.topology.sentinel_master == Some(view.me)
-            && !view.stopping.contains(&view.me)
-            && !context.users.table().is_behind
-            && self.awake < self.hindered_until;
+        let is_exposed = is_master(&server, &view) && self.awake < self.hindered_until;
         let since = self.cut_since.unwrap_or(self.awake.saturating_sub(LEASE));
         self.cut_since = (is_exposed && is_cut_off(&view)).then_some(since);
         server.fence.renew(self.awake + LEASE, if is_exposed { view.unreachable.len() } else { 0 });

@@ -19,6 +19,7 @@ use slotcast_net::bus::Bus;
 use slotcast_net::bus::call::{Lane, Peer};
 use tokio::time::Instant;
 
+use crate::node::absence::SentAsMaster;
 use crate::server::Server;
 use crate::server::forwarded;
 use crate::server::forwarded::limits::patience;
@@ -119,7 +120,7 @@ impl Call<'_> {
         }
         let limit = 2 * patience(message.len()) + TRAVEL;
         if message.len() <= PART_BYTES {
-            return self.send(bus, (self.lane, ERRAND_SERVICE), message, limit).await;
+            return self.send(server, bus, (self.lane, ERRAND_SERVICE), message, limit).await;
         }
         let number = LONG_MESSAGES.fetch_add(1, Relaxed);
         let mut answer = None;
@@ -129,7 +130,7 @@ impl Call<'_> {
                 put_short(&mut part, field);
             }
             part.extend_from_slice(bytes);
-            let taken = self.send(bus, (Lane::Bulk, PART_SERVICE), part.into(), limit).await;
+            let taken = self.send(server, bus, (Lane::Bulk, PART_SERVICE), part.into(), limit).await;
             answer = Some(taken.filter(|taken| !taken.is_empty())?);
         }
         answer
@@ -137,6 +138,7 @@ impl Call<'_> {
 
     async fn send(
         &self,
+        server: &Server,
         bus: &Bus,
         (lane, service): (Lane, u8),
         body: Bytes,
@@ -149,8 +151,12 @@ impl Call<'_> {
         body.reserve_exact(1 + size_of::<u64>());
         body.push(service);
         body.extend_from_slice(&count.to_le_bytes());
+        let as_master = SentAsMaster::now(server);
         let answer = bus.call(self.leader, lane, COUNTED_SERVICE, body.into(), limit).await.ok()?;
         if let [OUTDATED, current @ ..] = &answer[..] {
+            if let Some((as_master, leader)) = as_master.zip(self.leader.node) {
+                as_master.fence_if_replaced(server, bus, leader).await?;
+            }
             newest.store(u64::from_le_bytes(current.try_into().ok()?), Relaxed);
             return None;
         }
