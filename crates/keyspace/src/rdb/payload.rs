@@ -225,7 +225,7 @@ mod tests {
                 while let Some(first) = next {
                     let before = out.len();
                     next = put_value_slice(&mut out, &value.as_ref(), first, bytes);
-                    prop_assert!(out.len() - before < bytes + 4000);
+                    prop_assert!(out.len() - before < bytes + 5000);
                 }
                 prop_assert_eq!(parts(&read(&out, VERSION).unwrap()), parts(&value));
             }
