@@ -29,6 +29,9 @@ const ATTEMPTS: usize = 3;
 /// Where no other node can be asked, so does one that was away for this long.
 const SURELY_GIVEN_UP: Millis = 500;
 
+/// A partition may still let in the news that the master is replaced. That master misses the other nodes within this time.
+const UNNOTICED: Millis = 1000;
+
 /// What is remembered between two renewals.
 struct Watch {
     server: Arc<Server>,
@@ -39,6 +42,8 @@ struct Watch {
     as_master: Option<Arc<View>>,
     /// Until when a request may be open that has waited for a leader out of reach.
     hindered_until: Millis,
+    /// Until when this node counts as that master, unless it is fenced.
+    master_until: Millis,
     /// Since when that master has been cut off.
     cut_since: Option<Millis>,
 }
@@ -57,6 +62,7 @@ pub async fn watch(server: Arc<Server>, bus: Bus) -> Option<()> {
         awake: context.clock.now(),
         as_master: None,
         hindered_until: 0,
+        master_until: 0,
         cut_since: None,
     };
     loop {
@@ -122,19 +128,25 @@ impl Watch {
         let is_on = !context.clients.are_unfenced.load(Relaxed);
         if is_on && stall > LEASE && self.was_given_up(&view, last).await {
             let clients = server.fence.close(context, |_| true);
+            self.master_until = 0;
             warn!(
                 clients,
                 "this node stood still for {stall} ms and was given up: its connections are closed unread"
             );
         } else if is_on && self.was_replaced(&view).await {
             fence_replaced_master(&server);
+            self.master_until = 0;
         }
         let mut leaders = view.topology.shards.keys().filter_map(|shard| view.master(*shard));
         if is_cut_off(&view) || leaders.any(|leader| view.unreachable.contains(&leader)) {
             let patience = context.config.live().cluster_park_timeout.max(OUTCOME_TIMEOUT);
             self.hindered_until = self.awake + patience.as_millis() as Millis;
         }
-        let is_exposed = is_master(&server, &view) && self.awake < self.hindered_until;
+        if is_master(&server, &view) {
+            self.master_until = self.awake + UNNOTICED;
+        }
+        let is_exposed =
+            self.awake < self.master_until.min(self.hindered_until) && !view.stopping.contains(&view.me);
         let since = self.cut_since.unwrap_or(self.awake.saturating_sub(LEASE));
         self.cut_since = (is_exposed && is_cut_off(&view)).then_some(since);
         server.fence.renew(self.awake + LEASE, if is_exposed { view.unreachable.len() } else { 0 });
