@@ -110,6 +110,9 @@ class RedisShard(Deployment):
         self.hosts = [Host([node], node.port, node.port) for node in nodes]
         master, *replicas = nodes
         master.call("CLUSTER", "ADDSLOTSRANGE", 0, SLOTS - 1)
+        # A replica that shares the highest epoch with its master takes over without raising it, and nobody follows.
+        for epoch, node in enumerate(nodes, 1):
+            node.call("CLUSTER", "SET-CONFIG-EPOCH", epoch)
         for one, other in itertools.combinations(nodes, 2):
             one.call("CLUSTER", "MEET", HOST, other.port)
         for replica in replicas:
