@@ -234,6 +234,15 @@ impl Capacity {
         self.fits(id, shard, Need::Requested) || self.reservation(id, shard).is_some()
     }
 
+    /// The same, or once it has evicted keys for earlier replicas. A node that has not told its limit will do so, or count as silent.
+    pub fn will_have_room(&self, id: NodeId, shard: GroupId) -> bool {
+        let percent = if self.may_reserve { FULL_PERCENT } else { EXCESS_PERCENT - FULL_PERCENT };
+        let suffices = |limit: &Limit| limit.evicts && self.sizes.of(shard) <= limit.percent(percent);
+        self.fits(id, shard, Need::Requested)
+            || self.sizes.unknown_nodes.contains(&id)
+            || self.sizes.limits.get(&id).is_some_and(suffices)
+    }
+
     /// Has a node make room for a requested replica, if it must and can. It takes nothing else meanwhile.
     pub fn reserve(&mut self, id: NodeId, shard: GroupId) {
         if !self.fits(id, shard, Need::Requested)

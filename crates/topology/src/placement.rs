@@ -112,7 +112,14 @@ impl Placer<'_> {
         let survival = |place: &Placement| self.topology.survival(&place.copies, self.silent);
         // What was asked for may itself survive less, such as fewer voters or the removal of a zone.
         let (unlimited, _) = self.choose(group, place, |_, _| true);
-        let least = survival(place).min(survival(&unlimited));
+        // A dead node that is removed has lowered the survival already. That excuses no lasting choice where room is about to be made.
+        let (coming, _) = self.choose(group, place, |id, need| match need {
+            Need::Requested => self.capacity.will_have_room(id, group),
+            _ => self.capacity.fits(id, group, need),
+        });
+        let awaited = self.silent.iter().copied().filter(|id| !self.is_to_go(*id)).collect();
+        let regained = self.topology.survival(&place.copies, &awaited).min(survival(&coming));
+        let least = survival(place).max(regained).min(survival(&unlimited));
         let (mut changed, mut wait) =
             self.choose(group, place, |id, need| self.capacity.fits(id, group, need));
         if survival(&changed) < least {

@@ -399,6 +399,20 @@ fn a_removal_waits_for_room_in_its_own_zone() {
 }
 
 #[test]
+fn a_full_cache_regains_its_zones_when_a_dead_node_is_removed() {
+    for shards in 2..=8 {
+        let mut model = Model::formed("aabbcc", shards, 3);
+        model.settle();
+        model.limits = (1..=6).map(|n| (id(n), Limit { bytes: 1 << 30, evicts: true })).collect();
+        model.silent.insert(id(6));
+        model.settle_safely(2);
+        model.remove(6);
+        model.settle_safely(2);
+        assert_eq!((model.topology.nodes.len(), model.survival()), (5, 2), "{shards} shards");
+    }
+}
+
+#[test]
 fn a_lack_of_room_never_lowers_what_a_shard_survives() {
     for (seed, evicts) in (0..40).flat_map(|seed| [(seed, false), (seed, true)]) {
         let random = &mut SmallRng::seed_from_u64(seed);
