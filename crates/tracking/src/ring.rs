@@ -17,7 +17,8 @@ use crate::frames::Frames;
 use crate::segment::{Mark, Segment, Touched};
 use crate::slots::Slots;
 
-/// A segment is closed at this size: what an idle reader holds on to, and the grain in which the past is forgotten.
+/// A segment's greatest size: what an idle reader holds on to, and the grain in which the past is forgotten. With one byte more,
+/// the allocator would give it a quarter more.
 const SEGMENT_BYTES: usize = 64 << 10;
 /// A longer key is noted as a change of its whole slot, so that no single record outgrows a segment.
 const MAX_KEY: usize = 16 << 10;
@@ -350,7 +351,7 @@ impl Stretch {
 
 impl State {
     fn push(&mut self, index: u64, touched: Touched<'_>) {
-        if self.open.len() >= SEGMENT_BYTES {
+        if self.open.len() + touched.most_bytes() > SEGMENT_BYTES {
             self.close();
         }
         if self.open.is_empty() {
@@ -431,6 +432,19 @@ mod tests {
         assert_eq!(read(&ring, &mut cursor), Some(vec![(2, b"c".to_vec())]));
         assert!(!ring.publish(3), "no change, no news");
         assert_eq!((read(&ring, &mut cursor), cursor.index), (Some(vec![]), 3), "nothing up to there");
+    }
+
+    #[test]
+    fn segments_fill_their_allocations() {
+        let ring = Ring::new(1 << 20);
+        for index in 1..=20_000 {
+            note(&ring, index, format!("key:{index}").as_bytes());
+        }
+        let sizes = Vec::from_iter(ring.state.lock().closed.iter().map(|closed| closed.segment.len()));
+        assert!(
+            sizes.len() >= 3 && sizes.iter().all(|size| (63 << 10..=64 << 10).contains(size)),
+            "{sizes:?}"
+        );
     }
 
     #[test]

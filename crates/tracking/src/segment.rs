@@ -17,6 +17,18 @@ pub enum Touched<'a> {
     All,
 }
 
+impl Touched<'_> {
+    /// The most that its record takes.
+    pub(crate) fn most_bytes(self) -> usize {
+        match self {
+            Self::Key(_, key) => MAX_HEADER + key.len(),
+            Self::Slot(_) | Self::All => MAX_HEADER,
+        }
+    }
+}
+
+/// Two varints and a slot.
+const MAX_HEADER: usize = 22;
 const KEY: u64 = 0;
 const SLOT: u64 = 1;
 const ALL: u64 = 2;
