@@ -10,6 +10,7 @@ use slotcast_wire::frame::Frame;
 use tokio::time::sleep;
 
 use crate::connection::{Connection, ask, request};
+use crate::matrix::gaps;
 use crate::matrix::scene::{Case, HANG, NEAR_PREFIX, PREFIX, Scene, USER};
 use crate::matrix::setup::{Event, Setup, State, Way};
 use crate::node::{Launch, Node, sentinel_address, standalone_address};
@@ -281,6 +282,9 @@ fn flags(setup: &Setup, index: usize, address: SocketAddr) -> Vec<String> {
     }
     if setup.has(State::Early) {
         add(&["--fill-ack", "leader", "--maxmemory-policy", "volatile-lru"]);
+    }
+    if setup.has(State::Gaps) {
+        add(&["--active-defrag-ignore-bytes", gaps::IGNORED]);
     }
     if setup.has(State::User) {
         // The names of write-behind queues begin with a brace.

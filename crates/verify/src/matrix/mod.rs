@@ -8,6 +8,7 @@ mod backup;
 mod balancer;
 mod events;
 mod fleet;
+mod gaps;
 mod health;
 mod ledger;
 mod link;
@@ -131,6 +132,10 @@ async fn work(run: &Run, fleet: &Fleet, cases: &[Case], network: Option<&Network
     if run.setup.has(State::Full) {
         background.spawn_local(fill(fleet.case.clone()));
         fleet.until_counted("evicted_keys").await?;
+    }
+    if run.setup.has(State::Gaps) {
+        background.spawn_local(gaps::open(fleet.case.clone()));
+        fleet.until_counted("active_defrag_hits").await?;
     }
     let start = |(workload, case): (&&workloads::Workload, &Case)| spawn_local((workload.run)(case.clone()));
     let tasks: Vec<_> = run.workloads.iter().zip(cases).map(start).collect();

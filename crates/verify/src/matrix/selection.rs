@@ -18,7 +18,7 @@ const GATE: [&str; 19] = [
     "cluster-slowdisk-shards",
     "leader-hungdisk",
     "leader-remove-db-early",
-    "leader-rebuild-user",
+    "leader-rebuild-user-gaps",
     "follower-stop-db-user",
     "follower-disk",
     "follower-add-shards-full",
@@ -137,7 +137,7 @@ mod tests {
     fn the_gate_has_every_value() {
         let values = |runs: &[Run]| runs.iter().flat_map(Run::cells).flatten().collect::<BTreeSet<_>>();
         let all = values(&possible());
-        assert_eq!(all.len(), 7 + 14 + 2 * 6 + WORKLOADS.len());
+        assert_eq!(all.len(), 7 + 14 + 2 * 7 + WORKLOADS.len());
         assert_eq!(values(&select(&[]).unwrap()), all);
     }
 

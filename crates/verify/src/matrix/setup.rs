@@ -85,8 +85,8 @@ impl Event {
     }
 }
 
-/// A way in which the state differs from one shard, database 0, spare memory, small values, the user `default` and
-/// `fill-ack quorum`.
+/// A way in which the state differs from one shard, database 0, spare memory without gaps, small values, the user `default`
+/// and `fill-ack quorum`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub enum State {
     /// One shard per node.
@@ -101,6 +101,8 @@ pub enum State {
     User,
     /// `fill-ack leader`, for the keys with a TTL.
     Early,
+    /// Keys are deleted here and there, and the nodes defragment all the time.
+    Gaps,
 }
 
 /// One value of each dimension: what the cells that share a set of nodes have in common.
