@@ -19,6 +19,7 @@ use tracing::warn;
 
 use crate::node::opinions::{self, Opinion, SINCE};
 use crate::server::Server;
+use crate::server::fence::Named;
 
 /// Between two renewals of the fence's lease. The bus's pings wake the thread as often.
 const PULSE: Duration = Duration::from_millis(100);
@@ -90,32 +91,59 @@ fn fence_replaced_master(server: &Server) {
     warn!(clients, "the Sentinels gave this master up in a partition: its connections are closed unread");
 }
 
-/// What held when the Sentinels' master sent writes to a leader.
-///
-/// Each node notices a silence at its own moment. So a short partition can end after the others have replaced the master, and before
-/// that has missed them. It then learns of it only from the leader's refusal.
-pub struct SentAsMaster {
-    epoch: u64,
-    last_fenced: u64,
+/// For how long a request may wait for a leader, and then still be sent.
+fn patience(server: &Server) -> Millis {
+    server.context.config.live().cluster_park_timeout.max(OUTCOME_TIMEOUT).as_millis() as Millis
 }
 
-impl SentAsMaster {
-    /// `None` on any other node.
-    pub fn now(server: &Server) -> Option<Self> {
-        let view = server.context.view().filter(|view| is_master(server, view))?;
-        Some(Self { epoch: view.topology.epoch, last_fenced: server.fence.last_client() })
+/// To be called when a leader turns out to have given this node up, before the writes are sent again. `None`: it does not say whom it
+/// names, so they must not pass yet.
+///
+/// Each node notices a silence at its own moment. So a short partition can end after the others have replaced the master, and before
+/// that has missed them. It then learns of its absence only from the leader's refusal, perhaps after it has heard of its successor.
+pub async fn fence_if_replaced(server: &Server, bus: &Bus, leader: NodeId) -> Option<()> {
+    let context = &*server.context;
+    let patience = patience(server);
+    let named = *server.fence.named.lock();
+    let is_on = !context.clients.are_unfenced.load(Relaxed);
+    let Some(named) = named.filter(|named| is_on && context.clock.now() < named.at + patience) else {
+        return Some(());
+    };
+    let opinion = opinions::ask(server, bus, leader).await?;
+    let fenced = *server.fence.closings().borrow();
+    let view = context.view()?;
+    let has_heard = view.topology.sentinel_master != Some(view.me);
+    let refusal = Refusal { me: bus.me(), named, has_heard, fenced, opinion, now: context.clock.now() };
+    if !view.stopping.contains(&view.me) && refusal.calls_for_fence(patience) {
+        fence_replaced_master(server);
     }
+    Some(())
+}
 
-    /// To be called when the leader turns out to have given this node up, before the writes are sent again. `None`: it does not say
-    /// whom it names, so they must not pass yet.
-    pub async fn fence_if_replaced(self, server: &Server, bus: &Bus, leader: NodeId) -> Option<()> {
-        let named = opinions::ask(server, bus, leader).await?.master;
-        let is_replaced = named.is_some_and(|(epoch, master)| epoch > self.epoch && master != bus.me());
-        let is_on = !server.context.clients.are_unfenced.load(Relaxed);
-        if is_on && is_replaced && server.fence.last_client() == self.last_fenced {
-            fence_replaced_master(server);
-        }
-        Some(())
+/// What is known when a leader has refused the writes of a present or recent master.
+struct Refusal {
+    me: NodeId,
+    named: Named,
+    /// Whether this node's own topology names another by now.
+    has_heard: bool,
+    /// When this node last closed its connections.
+    fenced: Millis,
+    /// That leader's.
+    opinion: Opinion,
+    now: Millis,
+}
+
+impl Refusal {
+    fn calls_for_fence(&self, patience: Millis) -> bool {
+        let Self { me, named, has_heard, fenced, opinion, now } = self;
+        let is_replaced = opinion.master.is_some_and(|(epoch, master)| epoch > named.epoch && master != *me);
+        let returned = now.saturating_sub(Millis::try_from(opinion.reached_for.as_millis()).unwrap_or(*now));
+        // A leader's count covers its whole life, so it also refuses the first call of a node that was away long ago.
+        let is_recent = *now < returned + patience;
+        let has_outlasted = *has_heard && named.at > returned + UNNOTICED;
+        // No absence is shorter than the lease, so a fence within that time belongs to this one.
+        let is_fenced = *fenced >= named.at.min(returned.saturating_sub(LEASE));
+        is_replaced && is_recent && !has_outlasted && !is_fenced
     }
 }
 
@@ -139,11 +167,11 @@ impl Watch {
         }
         let mut leaders = view.topology.shards.keys().filter_map(|shard| view.master(*shard));
         if is_cut_off(&view) || leaders.any(|leader| view.unreachable.contains(&leader)) {
-            let patience = context.config.live().cluster_park_timeout.max(OUTCOME_TIMEOUT);
-            self.hindered_until = self.awake + patience.as_millis() as Millis;
+            self.hindered_until = self.awake + patience(&server);
         }
         if is_master(&server, &view) {
             self.master_until = self.awake + UNNOTICED;
+            *server.fence.named.lock() = Some(Named { epoch: view.topology.epoch, at: self.awake });
         }
         let is_exposed =
             self.awake < self.master_until.min(self.hindered_until) && !view.stopping.contains(&view.me);
@@ -214,5 +242,43 @@ impl Watch {
             }
         }
         None
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NOW: Millis = 100_000;
+
+    /// The leader names a node at an epoch. The times are before now: this node last was the master, was fenced, and came back.
+    fn fences((epoch, master): (u64, u8), [named, fenced, returned]: [Millis; 3]) -> bool {
+        let id = |n| NodeId::from_bytes([n; 20]);
+        let reached_for = Duration::from_millis(returned);
+        let opinion = Opinion { reached_for, master: Some((epoch, id(master))), is_ready: true };
+        let has_heard = named > 0;
+        let named = Named { epoch: 10, at: NOW - named };
+        Refusal { me: id(1), named, has_heard, fenced: NOW - fenced, opinion, now: NOW }.calls_for_fence(5000)
+    }
+
+    #[test]
+    fn a_replaced_master_is_fenced_whether_or_not_it_has_heard_of_its_successor() {
+        assert!(fences((11, 2), [0, NOW, 50]));
+        assert!(fences((11, 2), [2000, NOW, 50]));
+        assert!(fences((11, 2), [0, 900, 50]));
+    }
+
+    #[test]
+    fn a_master_keeps_its_clients_unless_an_absence_has_cost_it_the_name() {
+        assert!(!fences((11, 1), [0, NOW, 50]));
+        assert!(!fences((9, 2), [0, NOW, 50]));
+        assert!(!fences((11, 2), [0, NOW, 60_000]));
+        assert!(!fences((11, 2), [100, NOW, 3000]));
+    }
+
+    #[test]
+    fn a_refusal_does_not_repeat_the_fence_of_the_same_absence() {
+        assert!(!fences((11, 2), [0, 200, 50]));
+        assert!(!fences((11, 2), [4000, 3900, 50]));
     }
 }

@@ -19,7 +19,7 @@ use slotcast_net::bus::Bus;
 use slotcast_net::bus::call::{Lane, Peer};
 use tokio::time::Instant;
 
-use crate::node::absence::SentAsMaster;
+use crate::node::absence::fence_if_replaced;
 use crate::server::Server;
 use crate::server::forwarded;
 use crate::server::forwarded::limits::patience;
@@ -151,11 +151,10 @@ impl Call<'_> {
         body.reserve_exact(1 + size_of::<u64>());
         body.push(service);
         body.extend_from_slice(&count.to_le_bytes());
-        let as_master = SentAsMaster::now(server);
         let answer = bus.call(self.leader, lane, COUNTED_SERVICE, body.into(), limit).await.ok()?;
         if let [OUTDATED, current @ ..] = &answer[..] {
-            if let Some((as_master, leader)) = as_master.zip(self.leader.node) {
-                as_master.fence_if_replaced(server, bus, leader).await?;
+            if let Some(leader) = self.leader.node {
+                fence_if_replaced(server, bus, leader).await?;
             }
             newest.store(u64::from_le_bytes(current.try_into().ok()?), Relaxed);
             return None;

@@ -7,10 +7,20 @@
 use std::pin::pin;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::SeqCst};
 
+use parking_lot::Mutex;
 use slotcast_base::time::Millis;
 use slotcast_session::context::Context;
 use slotcast_session::shared::clients::Client;
 use tokio::sync::{Notify, watch};
+
+/// The last time that this node found itself the Sentinels' master.
+#[derive(Clone, Copy, Debug)]
+pub struct Named {
+    /// Of the topology that said so.
+    pub epoch: u64,
+    /// By the node's clock.
+    pub at: Millis,
+}
 
 /// See the module's documentation.
 pub struct Fence {
@@ -21,7 +31,10 @@ pub struct Fence {
     renewed: Notify,
     /// The id of the newest client that was fenced.
     last_client: AtomicU64,
-    closings: watch::Sender<()>,
+    /// Its value is the time of the last one.
+    closings: watch::Sender<Millis>,
+    /// `None`: this node has never been the master.
+    pub named: Mutex<Option<Named>>,
 }
 
 impl Default for Fence {
@@ -32,7 +45,8 @@ impl Default for Fence {
             missing: AtomicUsize::new(0),
             renewed: Notify::new(),
             last_client: AtomicU64::new(0),
-            closings: watch::Sender::new(()),
+            closings: watch::Sender::new(0),
+            named: Mutex::new(None),
         }
     }
 }
@@ -67,7 +81,7 @@ impl Fence {
     /// Closes these connections unread, and those that wait to be accepted; how many of the former.
     pub fn close(&self, context: &Context, is_meant: impl Fn(&Client) -> bool) -> usize {
         // First, so that a connection that is being accepted is either in the list or noticed by its listener.
-        self.closings.send_replace(());
+        self.closings.send_replace(context.clock.now());
         let last = context.clients.last_id();
         self.last_client.store(last, SeqCst);
         let mut clients = context.clients.list();
@@ -83,8 +97,8 @@ impl Fence {
         self.last_client.load(SeqCst)
     }
 
-    /// For a listener: changes with each [`Fence::close`].
-    pub fn closings(&self) -> watch::Receiver<()> {
+    /// The time of the last [`Fence::close`], or 0. It changes with each, which tells a listener.
+    pub fn closings(&self) -> watch::Receiver<Millis> {
         self.closings.subscribe()
     }
 }

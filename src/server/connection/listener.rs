@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use slotcast_base::time::Millis;
 use slotcast_event_loop::class::Class;
 use slotcast_event_loop::spawn;
 use slotcast_session::Session;
@@ -95,7 +96,7 @@ fn refuse(mut stream: std::net::TcpStream) {
 }
 
 /// Starts serving an accepted connection.
-fn serve(accepted: Accepted, server: &Arc<Server>, closings: &watch::Receiver<()>) -> io::Result<()> {
+fn serve(accepted: Accepted, server: &Arc<Server>, closings: &watch::Receiver<Millis>) -> io::Result<()> {
     let live = server.context.config.live();
     if !server.context.clients.has_room(live.maxclients) {
         server.context.metrics.connections_rejected.add(1);
