@@ -25,6 +25,7 @@ use slotcast_shard::observer::Observer;
 use slotcast_topology::view::View;
 use tokio::sync::watch;
 
+use crate::server::memory::budget::Budget;
 use crate::server::memory::policy::uses_following;
 
 /// Shards by group.
@@ -66,15 +67,28 @@ pub struct Hosted {
     pub keyspaces: Keyspaces,
     /// Their groups.
     pub groups: Arc<ArcSwap<BTreeMap<GroupId, Group>>>,
+    /// The memory that they share.
+    pub budget: Arc<Budget>,
 }
 
 impl Hosted {
     /// None yet. `seed`: of all the shards' lots; random, except in a simulation.
     pub fn new(config: &Config, observers: Observers, clock: Clock, seed: u64) -> Self {
         let (seed, made) = (Arc::new(AtomicU64::new(seed)), Arc::default());
-        let (shards, keyspaces, groups) = Default::default();
+        let (shards, keyspaces, groups, budget) = Default::default();
         let uses = Arc::new(uses_following(config));
-        Self { observers, clock, workers: Workers::default(), seed, uses, made, shards, keyspaces, groups }
+        Self {
+            observers,
+            clock,
+            workers: Workers::default(),
+            seed,
+            uses,
+            made,
+            shards,
+            keyspaces,
+            groups,
+            budget,
+        }
     }
 
     /// The shard made last for a group, whether it runs already or not.

@@ -462,7 +462,7 @@ impl Rooms {
             drain: Default::default(),
             latecomers: Default::default(),
             fence: Default::default(),
-            budget: Default::default(),
+            budget: hosted.budget.clone(),
             scripts: Arc::default(),
             workers: Workers::default(),
             shutdown: Notify::new(),

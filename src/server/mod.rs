@@ -112,7 +112,7 @@ pub struct Server {
     /// Holds requests back after a stall.
     pub fence: Fence,
     /// How writes stand to `maxmemory`.
-    pub budget: Budget,
+    pub budget: Arc<Budget>,
     /// The scripts that run on threads of their own.
     pub scripts: Arc<LongScripts>,
     /// Those threads. By default the caller, as a simulation needs it.

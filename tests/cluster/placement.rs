@@ -1,9 +1,10 @@
 //! Where replicas go: over the zones, and only where they fit.
 
 use std::ops::Range;
+use std::time::{Duration, Instant};
 
 use crate::full_cache_client::{Cache, MB, at_last, named};
-use crate::migrations::id;
+use crate::migrations::{has_slots, id, migrate};
 use crate::nodes::{Cluster, Connection, ask, is_arranged};
 use crate::standalone::OFFSET;
 use crate::writer::Writer;
@@ -188,6 +189,40 @@ fn a_full_cache_keeps_its_zones_when_a_node_is_removed() {
             Err(format!("{left} keys are left, and one node has room for 64"))
         }
     });
+}
+
+#[test]
+fn slots_wait_for_room_on_the_followers_of_their_target() {
+    let cluster = Cluster::of(6, "small-follower", &["--cluster-shards", "2"]);
+    is_good(cluster.ports[0]);
+    let leader = |slots: &str| {
+        let leads = |port: &u16| {
+            let nodes = ask(*port, &["CLUSTER", "NODES"]).unwrap();
+            nodes.lines().any(|line| line.contains("myself") && line.contains(slots))
+        };
+        cluster.ports.iter().position(leads).unwrap()
+    };
+    let [source, target] = [" 0-", "-16383"].map(leader);
+    // The tag's slot is 0.
+    Cache::at(&cluster.ports).write(&named("{06S}", 0..100), 64_000, &[]);
+    let is_empty = |n: &usize| Cache::at(&cluster.ports[*n..=*n]).used() < MB;
+    let followers = || (0..6).filter(|n| *n != target).filter(is_empty);
+    cluster.eventually("the source's replicas have the keys", || followers().count() == 2);
+    let follower = cluster.ports[followers().next().unwrap()];
+    configure(&[follower], "maxmemory 2mb");
+    let mut small = Cache::at(&[follower]);
+    // A refused write shows that the leader has heard of the limit.
+    until(cluster.ports[target], "SETRANGE {a}probe 3000000 x", |reply| reply.contains("OOM"));
+    assert_eq!(said(cluster.ports[target], "DEL {a}probe"), ":1");
+
+    migrate(&cluster, source, target);
+    let begun = Instant::now();
+    while begun.elapsed() < Duration::from_secs(2) {
+        assert!(small.used() < 4 * MB);
+        std::thread::sleep(Duration::from_millis(20));
+    }
+    configure(&[follower], "maxmemory 0");
+    has_slots(&cluster, target);
 }
 
 #[test]

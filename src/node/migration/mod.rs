@@ -42,6 +42,7 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::node::hosted::Hosted;
 use crate::node::migration::reconciliation::{keep_reconciled, reconcile};
 use crate::node::migration::steps::{log, submit, units_of};
+use crate::server::memory::budget::{Fill, Replicas};
 
 /// The bus's service number.
 const MIGRATION_SERVICE: u8 = 5;
@@ -496,7 +497,7 @@ impl Taker {
         if shard.due_shift().is_some() && !matches!(step, TransferStep::Refuse) {
             return Err(format!("the time of {} is about to be put right", shard.id));
         }
-        if !self.has_room(units.len()) && !self.stays_on_its_nodes(id) {
+        if !self.has_room(shard.id, id, units.len()) && !self.stays_on_its_nodes(id) {
             return Err(format!("{} has no room for them (maxmemory)", shard.id));
         }
         let limit = ANSWER + time_for(units.len());
@@ -504,15 +505,25 @@ impl Taker {
         Ok(shard.ownership.standing(id))
     }
 
-    /// Whether this node may grow by so many bytes. Where keys may go when memory is short, they do.
-    fn has_room(&self, bytes: usize) -> bool {
-        let (live, shards) = (self.config.live(), self.hosted.shards.load());
+    /// Whether the target shard's nodes may grow by so many bytes. Where keys may go when memory is short, they do.
+    fn has_room(&self, target: GroupId, id: TransferId, bytes: usize) -> bool {
+        let live = self.config.live();
+        if bytes < STEP_BYTES / 2 || live.maxmemory_policy != EvictionPolicy::NoEviction {
+            return true;
+        }
+        let bytes = bytes as u64;
+        let shards = self.hosted.shards.load();
         let held: u64 = shards.values().map(|shard| shard.keyspace.total_bytes()).sum();
-        let used = held + bytes as u64;
-        bytes < STEP_BYTES / 2
-            || live.maxmemory == 0
-            || live.maxmemory_policy != EvictionPolicy::NoEviction
-            || used <= live.maxmemory
+        let view = self.view.load();
+        let migration = view.topology.migrations.open.iter().find(|open| open.id == id.migration);
+        let gains =
+            |fill: &Fill<'_>| fill.holds(target) && !migration.is_some_and(|open| fill.holds(open.from));
+        let fits =
+            |fill: Fill<'_>| fill.used.saturating_add(fill.measure(target).to_peer(bytes)) <= fill.limit;
+        let replicas = Replicas { shards: &shards, view: Some(&view), budget: &self.hosted.budget };
+        let peers = replicas.budget.peers.load();
+        (live.maxmemory == 0 || held + bytes <= live.maxmemory)
+            && replicas.fills(0, &peers).filter(gains).all(fits)
     }
 
     /// Whether a transfer is part of an arrangement, and only to nodes that have its keys already. Those hold them twice for a moment,
