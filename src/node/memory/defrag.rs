@@ -12,7 +12,7 @@ mod tables;
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
-use std::thread::sleep;
+use std::thread::{sleep, yield_now};
 use std::time::{Duration, Instant};
 
 use slotcast_event_loop::class::Class;
@@ -22,7 +22,7 @@ use slotcast_keyspace::memory::record::keep_spares;
 use slotcast_keyspace::memory::relocation::{Relocated, Relocation};
 use slotcast_keyspace::memory::totals::Usage;
 use slotcast_session::context::Context;
-use slotcast_session::shared::allocator::{Allocator, Slabs, flush_thread_cache, size_classes};
+use slotcast_session::shared::allocator::{Allocator, Slabs, flush_thread_cache, purge, size_classes};
 use tokio::runtime::Handle;
 use tracing::{debug, warn};
 
@@ -35,11 +35,16 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 /// The same while the keys' usage stays as it is. A look takes each of the allocator's locks.
 const IDLE_LOOK_INTERVAL: Duration = Duration::from_secs(1);
 /// Work between two rests. It is short for the sake of requests that wait for this thread's core.
-const SLICE: Duration = Duration::from_micros(250);
-/// A slice that took longer was held up by something else, and earns no longer rest.
+const SLICE: Duration = Duration::from_micros(100);
+/// A pass returns free pages to the system whenever it has emptied slabs of so many bytes. That takes several times as long as
+/// moving the keys, and the allocator's own thread would do it without a rest.
+const PURGE_BYTES: usize = 256 << 10;
+/// A slice that took longer was held up by something else, such as pages that others have freed, and earns no longer rest.
 const LONGEST_SLICE: Duration = Duration::from_millis(2);
 /// A busy machine wakes the thread late. Up to so much of that is taken off the next rests, or a pass would get a fraction of its effort.
-const MAX_OVERSLEPT: Duration = Duration::from_millis(1);
+const MAX_OVERSLEPT: Duration = Duration::from_millis(3);
+/// In place of a rest that is taken off, the thread offers its core to others, unless it is further behind than this.
+const MAX_YIELDING: Duration = Duration::from_millis(2);
 /// The least rest at a busy slot, in which a parked request gets to poll its lock.
 const BUSY_REST: Duration = Duration::from_millis(2);
 
@@ -89,6 +94,8 @@ struct Pass {
     effort: u32,
     /// Bytes.
     moved: u64,
+    /// Bytes of the slabs that it has emptied since the last purge.
+    emptied: usize,
     begun: Instant,
     /// Milliseconds since then that the metrics have.
     reported: u64,
@@ -134,8 +141,9 @@ impl Defrag {
         }
         let left =
             keyspaces.into_iter().map(|keyspace| (Arc::downgrade(&keyspace), Relocation::new(slack > 0)));
+        let sparse = Sparse::default();
         let mut pass =
-            Pass { left: left.collect(), sparse: Sparse::default(), effort, moved: 0, begun, reported: 0 };
+            Pass { left: left.collect(), sparse, effort, moved: 0, emptied: 0, begun, reported: 0 };
 
         keep_spares(false);
         while !pass.left.is_empty() && self.adjust(&mut pass) {
@@ -172,30 +180,39 @@ impl Defrag {
             let begun = Instant::now();
             let done = self.work_slice(pass, begun + SLICE);
             let ended = Instant::now();
-            let mut due = rest((ended - begun).min(LONGEST_SLICE), pass.effort);
+            let due = rest((ended - begun).min(LONGEST_SLICE), pass.effort);
             if pass.left.last().is_some_and(|(_, relocation)| relocation.is_held_up()) {
-                due = due.max(BUSY_REST);
-            }
-            if due > overslept {
+                sleep(due.max(BUSY_REST));
+            } else if due > overslept {
                 sleep(due - overslept);
+            } else if overslept < MAX_YIELDING {
+                yield_now();
             }
             overslept = (overslept + ended.elapsed()).saturating_sub(due).min(MAX_OVERSLEPT);
             self.report(pass, done);
         }
     }
 
-    fn work_slice(&self, Pass { left, sparse, moved, .. }: &mut Pass, end: Instant) -> Relocated {
+    fn work_slice(&self, Pass { left, sparse, moved, emptied, .. }: &mut Pass, end: Instant) -> Relocated {
         let mut done = Relocated::default();
-        let mut is_loose = |address| {
-            // SAFETY: the keyspace asks only about allocations that it owns, under their slot's lock (see `IsLoose`).
-            let bytes = sparse.leaving(unsafe { self.slabs.of(address) });
-            *moved += bytes.unwrap_or(0) as u64;
-            bytes.is_some()
-        };
         while let Some((keyspace, relocation)) = left.last_mut() {
             if let Some(keyspace) = keyspace.upgrade() {
                 while !relocation.is_over() {
+                    let mut is_loose = |address| {
+                        // SAFETY: the keyspace asks only about allocations that it owns, under their slot's lock (see `IsLoose`).
+                        let slab = unsafe { self.slabs.of(address) };
+                        let Some(bytes) = sparse.leaving(slab) else { return false };
+                        *moved += bytes as u64;
+                        if slab.free + 1 == slab.regions {
+                            *emptied += slab.bytes;
+                        }
+                        true
+                    };
                     relocation.step(&keyspace, &mut is_loose, &mut done);
+                    if *emptied >= PURGE_BYTES {
+                        *emptied = 0;
+                        purge();
+                    }
                     if relocation.is_held_up() || Instant::now() >= end {
                         return done;
                     }
