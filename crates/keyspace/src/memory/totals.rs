@@ -36,7 +36,7 @@ pub struct Totals([Stripe; STRIPES]);
 pub struct Usage {
     /// Keys.
     pub keys: i64,
-    /// Bytes of records, values and tables, as asked of the allocator.
+    /// Bytes of records, values and tables, as the allocator grants them.
     pub bytes: i64,
     /// Keys with a deadline.
     pub volatile: i64,

@@ -30,7 +30,7 @@ pub trait Collection: Debug + Send + Sync {
         self.len() == 0
     }
 
-    /// Bytes on the heap, as asked of the allocator. Asked before and after every change, so it is a running sum.
+    /// Bytes on the heap, as the allocator grants them. Asked before and after every change, so it is a running sum.
     fn memory(&self) -> usize;
 
     /// How many parts a snapshot writes: the elements, and whatever else belongs to the state.

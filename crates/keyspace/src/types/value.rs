@@ -197,7 +197,7 @@ impl Value {
         }
     }
 
-    /// Bytes on the heap, as asked of the allocator.
+    /// Bytes on the heap, as the allocator grants them.
     pub fn memory(&self) -> usize {
         let own = match self {
             Value::Bytes(bytes) => bytes.capacity(),
