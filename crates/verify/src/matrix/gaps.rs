@@ -10,7 +10,7 @@ use crate::matrix::scene::{Case, value};
 
 /// `active-defrag-ignore-bytes`: less than the gaps of one round.
 pub const IGNORED: &str = "512kb";
-/// Keys that a round writes, and the bytes of each. Eight of them share one of the allocator's slabs.
+/// Keys that a round writes, and the bytes of each. Several of them share one of the allocator's slabs.
 const KEYS: u64 = 640;
 const BYTES: usize = 2200;
 /// One in so many is not deleted.
