@@ -14,11 +14,14 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 /// - Pages that are free go back to the system soon, by a thread that does so also when the node has nothing else to do.
 /// - Slabs of up to 16 pages, each a whole number of regions. jemalloc never gives back its record of a slab, and with its own sizes
 ///   those records take up to 3 % of the most memory that keys ever had.
+/// - A thread's cache has few regions of those slabs. While the thread sleeps, each may hold a slab that is otherwise empty.
 // SAFETY: the symbol is jemalloc's weak `const char *malloc_conf`, under the crate's prefix; this is a pointer to a C string that
 // lives as long as the process.
 #[unsafe(export_name = "_rjem_malloc_conf")]
 static SETTINGS: Settings = Settings(
-    c"narenas:1,dirty_decay_ms:200,background_thread:true,slab_sizes:1-128:16\
+    c"narenas:1,dirty_decay_ms:200,background_thread:true,\
+    tcache_ncached_max:128-896:32|1024-14336:20,\
+    slab_sizes:1-128:16\
     |160-192:15|224-224:14|256-256:16\
     |320-384:15|448-448:14|512-512:16\
     |640-768:15|896-896:14|1024-1024:16\
