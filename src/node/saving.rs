@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use slotcast_raft::storage::attempts::Demand;
 use tracing::{info, warn};
 
 use crate::node::single;
@@ -28,7 +29,7 @@ pub async fn save_when_asked(server: Arc<Server>) {
 async fn save_copies(server: &Server) -> Result<(), String> {
     for (id, shard) in server.shards.load_full().iter() {
         let Some(proposer) = shard.proposer() else { return Err(format!("{id} is only being opened")) };
-        proposer.group().save_snapshot().await.map_err(|error| format!("{id}: {error}"))?;
+        proposer.group().save_snapshot(Demand::Awaited).await.map_err(|error| format!("{id}: {error}"))?;
     }
     Ok(())
 }

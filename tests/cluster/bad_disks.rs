@@ -6,14 +6,18 @@ use std::time::{Duration, Instant};
 
 use slotcast_testkit::availability::{Access, Availability, Ports};
 use slotcast_testkit::bad_disk::BadDisk;
+use slotcast_testkit::client::connect;
 use slotcast_testkit::ports::next_port;
 
+use crate::moment_cases::{all, beside, write_pages};
 use crate::nodes::{Cluster, NODES, ask, is_arranged};
 
 /// With one bad disk, no port leaves a client unserved for longer.
 const MAX_UNSERVED: Duration = Duration::from_secs(2);
 /// Longer than a request is parked, and than a node that cannot serve keeps its standalone connections.
 const LONG_HANG: Duration = Duration::from_secs(8);
+/// A sync that takes longer than writers wait for a snapshot's first attempt.
+const SLOW_FOR_A_SNAPSHOT: Duration = Duration::from_millis(400);
 const MEGABYTE: usize = 1 << 20;
 const ALL_SLOTS: RangeInclusive<u16> = 0..=16_383;
 
@@ -147,7 +151,7 @@ fn no_overdue_key_is_served_behind_a_write_that_cannot_commit() {
     for disk in &nodes.disks {
         disk.hang();
     }
-    let mut writer = slotcast_testkit::client::connect(leader);
+    let mut writer = connect(leader);
     writer.send(b"SET other 1\r\n");
     std::thread::sleep(Duration::from_millis(2200));
     for request in [&["GET", "brief"][..], &script] {
@@ -175,6 +179,32 @@ fn an_election_ends_within_five_slow_syncs() {
     let took = killed.elapsed();
     assert!(took < 5 * SYNC, "the first write after the leader's death took {took:.1?}");
     cluster.has(0..41);
+}
+
+#[test]
+fn a_requested_save_ends_under_writes_though_each_sync_is_slow() {
+    let nodes = Nodes::start(NODES, "slow-save", &[]);
+    let port = nodes.ports[0].standalone.port();
+    write_pages(port, 'a');
+    for disk in &nodes.disks {
+        disk.delay_syncs(SLOW_FOR_A_SNAPSHOT);
+    }
+    beside(|| write_pages(port, 'b'), || assert_eq!(connect(port).ask("SAVE"), "OK"));
+}
+
+#[test]
+fn a_follower_that_stops_saves_its_shrunk_keys_under_writes_though_each_sync_is_slow() {
+    let mut nodes = Nodes::start(NODES, "slow-stop", &["--shutdown-linger", "40"]);
+    let port = nodes.ports[0].standalone.port();
+    write_pages(port, 'a');
+    nodes.disks[1].delay_syncs(SLOW_FOR_A_SNAPSHOT);
+    all(&mut connect(port), ["SETRANGE peak 40000000 x", "DEL peak"]);
+    // The follower answers a write when it has applied it, and so the peak.
+    all(&mut connect(nodes.ports[1].standalone.port()), ["SET after peak"]);
+    beside(|| write_pages(port, 'b'), || nodes.cluster.stop(1));
+    let log = nodes.cluster.log(1);
+    let (_, since) = log.split_once("the keys have shrunk").unwrap();
+    assert!(since.contains("shard-1: a snapshot up to"), "{since}");
 }
 
 #[test]

@@ -33,6 +33,7 @@ use slotcast_net::bus::simulated::Network;
 use slotcast_raft::machine::{Cut, InstallError, Local, Machine, Staged, Stager, TooNew};
 use slotcast_raft::recovery::continuity::Continuity;
 use slotcast_raft::state::Timing;
+use slotcast_raft::storage::attempts::Demand;
 use slotcast_raft::wal::simulated::SimulatedDisk;
 use slotcast_raft::workers::Workers;
 use slotcast_session::context::Context;
@@ -187,7 +188,7 @@ impl Node {
     /// BGSAVE.
     pub fn save(&self) {
         for group in self.cluster.groups() {
-            self.runtime.spawn(async move { group.save_snapshot().await });
+            self.runtime.spawn(async move { group.save_snapshot(Demand::Background).await });
         }
     }
 

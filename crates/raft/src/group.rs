@@ -28,6 +28,7 @@ use crate::reads::lease::Lease;
 use crate::rpc::client::Client;
 use crate::runtime::types::TypeConfig;
 use crate::state::{GroupError, GroupState, Member};
+use crate::storage::attempts::Demand;
 use crate::wal::backlog::{PROPOSE_BYTES, RELAY_BYTES};
 
 /// A member may become a voter once it lacks at most this many entries.
@@ -376,12 +377,12 @@ impl Group {
     /// Writes the machine's state as it is now to this member's snapshot file, in the background, paced; returns the
     /// last log index in it once the file has replaced the earlier one, so that the log up to there is not needed for
     /// a restart. The group goes on meanwhile. `Refused` where nothing is kept on disk, `Unavailable` if the disk
-    /// would not take it (the earlier file is still there then).
-    pub async fn save_snapshot(&self) -> Result<u64, GroupError> {
+    /// would not take it, `GivenUp` if it was too slow for the writers. The earlier file is still there then.
+    pub async fn save_snapshot(&self, demand: Demand) -> Result<u64, GroupError> {
         let inside = self.0.clone();
         let saving = {
             let _there = self.0.runtime.enter();
-            spawn_joined(Class::Control, async move { inside.save_snapshot().await })
+            spawn_joined(Class::Control, async move { inside.save_snapshot(demand).await })
         };
         saving.await.unwrap_or_else(|error| Err(GroupError::Stopped(error.to_string())))
     }

@@ -127,6 +127,8 @@ pub enum GroupError {
     },
     /// Not possible now (another change is under way, no quorum answers in time): try again later.
     Unavailable(String),
+    /// A snapshot ended before it was whole, as a rule because it held writers up.
+    GivenUp(String),
     /// Not possible at all.
     Refused(String),
     /// The member has stopped.
@@ -144,7 +146,7 @@ impl fmt::Display for GroupError {
             GroupError::NotLeader { leader: None } => {
                 f.write_str("this member does not lead; who does is unknown")
             }
-            GroupError::Unavailable(why) => write!(f, "not possible now: {why}"),
+            GroupError::Unavailable(why) | GroupError::GivenUp(why) => write!(f, "not possible now: {why}"),
             GroupError::Refused(why) => write!(f, "refused: {why}"),
             GroupError::Stopped(why) => write!(f, "the member has stopped: {why}"),
             GroupError::Halted(why) => why.fmt(f),

@@ -29,10 +29,11 @@ use crate::runtime::serial::Serial;
 use crate::runtime::types::{LogId, SnapshotMeta, TypeConfig};
 use crate::state::{GroupError, GroupOptions, GroupState};
 use crate::storage::applier::Applier;
+use crate::storage::attempts::Demand;
 use crate::storage::kept::Kept;
 use crate::storage::log_store::LogStore;
 use crate::storage::pulling::Pulling;
-use crate::storage::snapshot_file::SnapshotError;
+use crate::storage::snapshot_file::SnapshotDir;
 use crate::storage::state_machine::Adapter;
 use crate::workers::Strand;
 
@@ -206,19 +207,24 @@ impl Inside {
     }
 
     /// Writes a cut of the machine, made as soon as it can be had, to disk; the last index in it.
-    pub async fn save_snapshot(&self) -> Result<u64, GroupError> {
+    pub async fn save_snapshot(&self, demand: Demand) -> Result<u64, GroupError> {
         let Some((dir, _turn)) = self.kept.turn_to_save().await else {
             return Err(GroupError::Refused("this node keeps nothing on disk".into()));
         };
-        self.kept.note_cut();
-        let (meta, cut) = self.cut().await?;
-        let is_urgent =
-            || self.kept.budget.is_compaction_due() || self.kept.is_hurried.load(Ordering::Relaxed);
-        let saved = dir.save(&meta, cut, is_urgent).await;
-        if matches!(saved, Err(SnapshotError::Lost(_))) {
+        let losses = self.kept.lost.load(Ordering::Relaxed);
+        let saved = demand.attempt(losses, |patience| self.write_snapshot(dir, patience)).await;
+        if matches!(saved, Err(GroupError::GivenUp(_))) {
             self.kept.lost.fetch_add(1, Ordering::Relaxed);
         }
-        let bytes = saved.map_err(|error| GroupError::Unavailable(error.to_string()))?;
+        saved
+    }
+
+    async fn write_snapshot(&self, dir: &SnapshotDir, patience: Duration) -> Result<u64, GroupError> {
+        self.kept.note_cut();
+        let (meta, cut) = self.cut(patience).await?;
+        let is_urgent =
+            || self.kept.budget.is_compaction_due() || self.kept.is_hurried.load(Ordering::Relaxed);
+        let bytes = dir.save(&meta, cut, is_urgent).await?;
         let index = meta.last_log_id.map_or(0, |id| id.index);
         self.kept.note_saved(index, bytes);
         Ok(index)
@@ -247,15 +253,18 @@ impl Inside {
         }
     }
 
-    /// A cut for a file, as soon as it can be had.
-    pub async fn cut(&self) -> Result<(SnapshotMeta, Pulling), GroupError> {
+    /// A cut for a file, as soon as it can be had. It is lost once writers have waited for `patience`.
+    pub async fn cut(&self, patience: Duration) -> Result<(SnapshotMeta, Pulling), GroupError> {
         loop {
             self.log
                 .pending
                 .until_kept(None)
                 .await
                 .map_err(|error| GroupError::Stopped(error.to_string()))?;
-            let cut = self.raft.with_state_machine(|adapter| Box::pin(adapter.cut())).await;
+            let cut = self
+                .raft
+                .with_state_machine(move |adapter| Box::pin(adapter.cut_within(Some(patience))))
+                .await;
             if let Some(cut) = cut.map_err(|error| GroupError::Stopped(error.to_string()))?
                 // No restart may find a snapshot of a later term than its vote.
                 && self.log.pending.has_kept(None)

@@ -21,6 +21,7 @@ use crate::group::Group;
 use crate::recovery::era::{next_era, term_of};
 use crate::runtime::types::{Entry, LogId, Membership, StoredMembership, Vote};
 use crate::state::GroupError;
+use crate::storage::attempts::Demand;
 use crate::storage::snapshot_file::{SnapshotDir, remove_heirs};
 use crate::wal::disk::Disk;
 
@@ -58,6 +59,10 @@ impl Group {
 
     /// Writes the beginning of an heir in this `cluster` to the disk. This member goes on as if nothing had happened.
     pub async fn bequeath(&self, cluster: u64, heir: MemberId) -> Result<(), GroupError> {
+        Demand::Awaited.attempt(0, |patience| self.write_heir(cluster, heir, patience)).await
+    }
+
+    async fn write_heir(&self, cluster: u64, heir: MemberId, patience: Duration) -> Result<(), GroupError> {
         let options = &self.0.options;
         let Some(disk) = options.snapshots.clone() else {
             return Err(GroupError::Refused("this node keeps nothing on disk (durability memory)".into()));
@@ -66,7 +71,7 @@ impl Group {
         if let Some((wal, _)) = self.0.log.behind_it() {
             wal.flush().await.map_err(|error| GroupError::Unavailable(error.to_string()))?;
         }
-        let (mut meta, cut) = self.0.cut().await?;
+        let (mut meta, cut) = self.0.cut(patience).await?;
         let rest: Vec<_> = self.0.log.after(meta.last_log_id).into_iter().map(without_members).collect();
         if rest
             .first()
@@ -78,8 +83,7 @@ impl Group {
         let alone = Membership::new(vec![BTreeSet::from([heir])], members);
         let alone = alone.map_err(|error| GroupError::Refused(error.to_string()))?;
         meta.last_membership = StoredMembership::new(meta.last_log_id, alone);
-        let written = SnapshotDir::new(disk, cluster, options.group, heir).found(&meta, cut, rest).await;
-        written.map_err(|error| GroupError::Unavailable(error.to_string()))
+        Ok(SnapshotDir::new(disk, cluster, options.group, heir).found(&meta, cut, rest).await?)
     }
 }
 

@@ -1,6 +1,7 @@
 //! A member's log and snapshots, as openraft sees them and as they are kept.
 
 pub(crate) mod applier;
+pub mod attempts;
 pub(crate) mod kept;
 mod loading;
 pub(crate) mod log_store;

@@ -16,6 +16,7 @@ use tokio::sync::SemaphorePermit;
 use tokio::time::Instant;
 
 use crate::member::inside::Inside;
+use crate::storage::attempts::Demand;
 use crate::storage::retention::{self, Lacking};
 use crate::wal::Key;
 use crate::wal::log::Wal;
@@ -156,14 +157,14 @@ fn uncovered_entries(inside: &Inside) -> u64 {
 /// Writes a snapshot, after the log has `grown` by so many bytes; whether it is on the disk.
 pub async fn save(inside: Arc<Inside>, grown: u64) -> bool {
     let Ok(turn) = inside.saving.acquire().await else { return false };
-    save_in_turn(&inside, grown, turn).await
+    save_in_turn(&inside, grown, Demand::Background, turn).await
 }
 
 /// The same for a caller that has the node's [turn](Inside::saving).
-pub async fn save_in_turn(inside: &Inside, grown: u64, _turn: SemaphorePermit<'_>) -> bool {
+pub async fn save_in_turn(inside: &Inside, grown: u64, demand: Demand, _turn: SemaphorePermit<'_>) -> bool {
     let group = inside.options.group;
     let begun = Instant::now();
-    match inside.save_snapshot().await {
+    match inside.save_snapshot(demand).await {
         Ok(index) => {
             let seconds = begun.elapsed().as_secs_f32();
             tracing::info!(

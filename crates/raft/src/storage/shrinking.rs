@@ -13,6 +13,7 @@ use tokio::time::sleep_until;
 
 use crate::group::Group;
 use crate::member::inside::{Inside, Members};
+use crate::storage::attempts::Demand;
 use crate::storage::saving::save_in_turn;
 
 /// Between two looks.
@@ -27,7 +28,7 @@ pub(crate) async fn watch(bus: Bus, members: Arc<Members>) {
         let need = need_of_all(&members);
         if settling.is_due(need, bus.begun().elapsed().as_millis() as u64) && has_room(&members) {
             settling.note_attempt();
-            compact(members, need).await;
+            compact(members, need, Demand::Background).await;
         }
     }
 }
@@ -40,7 +41,7 @@ pub async fn save_if_shrunk(groups: &[Group]) {
         for member in &members {
             member.kept.is_hurried.store(true, Ordering::Relaxed);
         }
-        compact(members, need).await;
+        compact(members, need, Demand::Awaited).await;
     }
 }
 
@@ -53,7 +54,7 @@ fn has_room(members: &[Arc<Inside>]) -> bool {
     members.iter().all(|member| member.kept.budget.allows_snapshots())
 }
 
-async fn compact(mut members: Vec<Arc<Inside>>, need: Need) {
+async fn compact(mut members: Vec<Arc<Inside>>, need: Need, demand: Demand) {
     let Some((wal, _)) = members.iter().find_map(|member| member.log.behind_it()) else { return };
     tracing::info!(
         "the keys have shrunk from {} to {} MB: writing snapshots",
@@ -72,7 +73,7 @@ async fn compact(mut members: Vec<Arc<Inside>>, need: Need) {
         let is_wanted = member.kept.need().contributes() || saves_all && member.has_unsaved_entries();
         // The snapshots before this one may have used the room up.
         if is_wanted && member.has_state() && member.kept.budget.allows_snapshots() {
-            save_in_turn(&member, held_log(&member), turn).await;
+            save_in_turn(&member, held_log(&member), demand, turn).await;
         }
         member.release_covered();
     }

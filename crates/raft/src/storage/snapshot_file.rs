@@ -25,7 +25,7 @@ use crate::format::encoding::{Malformed, put_snapshot_meta, snapshot_meta};
 use crate::format::stored::{decode_payload, encode_payload};
 use crate::machine::{CutLost, InstallError, Staged, Stager};
 use crate::runtime::types::{Entry, SnapshotMeta};
-use crate::state::GroupOptions;
+use crate::state::{GroupError, GroupOptions};
 use crate::storage::pulling::Pulling;
 use crate::storage::records::{self, Records, Unreadable};
 use crate::wal::disk::{Disk, DiskFile, SHORTAGE_PAUSE, is_shortage};
@@ -91,6 +91,15 @@ impl fmt::Display for SnapshotError {
 }
 
 impl std::error::Error for SnapshotError {}
+
+impl From<SnapshotError> for GroupError {
+    fn from(error: SnapshotError) -> GroupError {
+        match error {
+            SnapshotError::Lost(why) => GroupError::GivenUp(why.to_string()),
+            error => GroupError::Unavailable(error.to_string()),
+        }
+    }
+}
 
 impl SnapshotDir {
     /// A member's own among the files of `disk`.

@@ -6,7 +6,6 @@
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::{Stream, TryStreamExt};
@@ -29,11 +28,6 @@ use crate::workers::Strand;
 
 /// Bytes of entries that are handed over and not applied. Further ones stay in the log until there is room.
 const MAX_BACKLOG: usize = 8 << 20;
-
-/// Applying waits so long for a snapshot on its way to this node's disk, which is then given up. The log stays instead.
-const FILE_PATIENCE: Duration = Duration::from_millis(250);
-/// That doubles with each loss up to this, since a healthy disk has a slow sync now and then.
-const MAX_FILE_PATIENCE: Duration = Duration::from_millis(1500);
 
 /// A snapshot on its way.
 pub enum SnapshotBody {
@@ -73,12 +67,7 @@ impl Adapter {
     }
 
     /// The state behind all that was handed over, and what it covers; `None` if the machine has none to give.
-    pub async fn cut(&mut self) -> Option<(SnapshotMeta, Pulling)> {
-        let factor = 2_u32.saturating_pow(self.kept.lost.load(Ordering::Relaxed));
-        self.cut_within(Some(FILE_PATIENCE.saturating_mul(factor).min(MAX_FILE_PATIENCE))).await
-    }
-
-    async fn cut_within(&mut self, patience: Option<Duration>) -> Option<(SnapshotMeta, Pulling)> {
+    pub async fn cut_within(&mut self, patience: Option<Duration>) -> Option<(SnapshotMeta, Pulling)> {
         let cut = self.applier.call(move |applier| applier.cut(patience)).await.flatten()?;
         Some((self.handed.clone(), cut))
     }

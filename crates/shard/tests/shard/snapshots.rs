@@ -15,6 +15,7 @@ use slotcast_keyspace::snapshot::digest;
 use slotcast_raft::group::Group;
 use slotcast_raft::proposal::Outcome;
 use slotcast_raft::state::{GroupError, GroupOptions, Timing};
+use slotcast_raft::storage::attempts::Demand;
 use slotcast_shard::Shard;
 use slotcast_shard::apply::machine::ShardMachine;
 use slotcast_shard::log::proposal;
@@ -33,7 +34,7 @@ async fn a_member_begins_with_what_it_saved() {
     becomes(&group, "to lead", |state| state.ready).await;
     write_all(&group, (0..1000).map(|n| numbered(n, 100))).await;
     assert_eq!(group.saved_snapshot(), None);
-    let saved = group.save_snapshot().await.unwrap();
+    let saved = group.save_snapshot(Demand::Background).await.unwrap();
     assert_eq!((saved, group.saved_snapshot()), (group.state().borrow().last_applied, Some(saved)));
     assert!(matches!(write(&group, "not in it").await, Outcome::Applied { .. }));
     group.shutdown().await;
@@ -52,7 +53,7 @@ async fn a_damaged_file_is_refused_with_its_name() {
     let (group, _) = node.join_in(Some(&scratch.0), 11, 1 << 20).await;
     group.initialize(BTreeMap::from([(11, node.as_member())])).await.unwrap();
     becomes(&group, "to lead", |state| state.ready).await;
-    group.save_snapshot().await.unwrap();
+    group.save_snapshot(Demand::Background).await.unwrap();
     group.shutdown().await;
     let file = std::fs::read_dir(scratch.0.join("snapshots")).unwrap().next().unwrap().unwrap().path();
     let mut bytes = std::fs::read(&file).unwrap();
@@ -136,7 +137,7 @@ async fn a_file_and_a_follower_get_their_snapshots_beside_another() {
     let _never_pulled = slotcast_keyspace::snapshot::cut::cut(&shard.keyspace);
     let saving = tokio::spawn({
         let leader = leader.clone();
-        async move { leader.save_snapshot().await }
+        async move { leader.save_snapshot(Demand::Background).await }
     });
     let begun = || std::fs::read_dir(scratch.0.join("snapshots")).ok()?.next().map(drop);
     eventually("the file to be begun", begun).await;
@@ -171,7 +172,7 @@ async fn a_copy_that_joins_while_its_keys_change_comes_to_hold_the_same() {
 async fn nothing_is_saved_where_nothing_is_kept() {
     let node = Node::start(1, None).await;
     let (group, _) = node.join(11, 1 << 20).await;
-    assert!(matches!(group.save_snapshot().await, Err(GroupError::Refused(_))));
+    assert!(matches!(group.save_snapshot(Demand::Background).await, Err(GroupError::Refused(_))));
 }
 
 #[tokio::test]
@@ -197,32 +198,60 @@ async fn a_learner_catches_up_by_stream_while_writes_go_on_and_has_it_on_disk() 
     );
 }
 
+fn with_one_blocking_thread(test: impl Future<Output = ()>) {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().max_blocking_threads(1).build();
+    runtime.unwrap().block_on(test);
+}
+
+/// More than a snapshot may buffer.
+fn large_writes() -> impl Iterator<Item = Bytes> {
+    let value = "x".repeat(100_000);
+    (0..400).map(move |n| entry(&["SET", &format!("large:{n}"), &value]))
+}
+
+/// The disk hangs from this call on, since the only thread that may wait for it is taken.
+fn overwrite_while_the_disk_hangs(leader: &Group) -> impl Future<Output = ()> {
+    let (resume, hang) = std::sync::mpsc::channel::<()>();
+    tokio::task::spawn_blocking(move || hang.recv());
+    async move {
+        for bytes in large_writes() {
+            let begun = Instant::now();
+            write_all(leader, std::iter::once(bytes)).await;
+            assert!(begun.elapsed() < Duration::from_secs(2));
+        }
+        drop(resume);
+    }
+}
+
 #[test]
 fn a_snapshot_for_a_hung_disk_is_given_up_and_entries_are_applied() {
-    // The disk hangs while the only thread that may wait for it is taken.
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().max_blocking_threads(1).build();
-    runtime.unwrap().block_on(async {
+    with_one_blocking_thread(async {
         let scratch = Scratch::new();
         let node = Node::start(1, None).await;
         let (leader, _) = filled(&node, Some(&scratch.0)).await;
-        let value = "x".repeat(100_000);
-        // More than a snapshot may buffer.
-        let writes = || (0..400).map(|n| entry(&["SET", &format!("large:{n}"), &value]));
-        write_all(&leader, writes()).await;
+        write_all(&leader, large_writes()).await;
         for _ in 0..2 {
-            let (resume, hang) = std::sync::mpsc::channel::<()>();
-            tokio::task::spawn_blocking(move || hang.recv());
-            let overwrite = async {
-                for bytes in writes() {
-                    let begun = Instant::now();
-                    write_all(&leader, std::iter::once(bytes)).await;
-                    assert!(begun.elapsed() < Duration::from_secs(2));
-                }
-                drop(resume);
-            };
-            let (saved, ()) = tokio::join!(leader.save_snapshot(), overwrite);
+            let (saved, ()) = tokio::join!(
+                leader.save_snapshot(Demand::Background),
+                overwrite_while_the_disk_hangs(&leader)
+            );
             assert!(saved.unwrap_err().to_string().contains("given up"));
         }
-        leader.save_snapshot().await.unwrap();
+        leader.save_snapshot(Demand::Background).await.unwrap();
+    });
+}
+
+#[test]
+fn an_heir_is_written_though_the_disk_hung_for_a_while_under_writes() {
+    with_one_blocking_thread(async {
+        let scratch = Scratch::new();
+        let node = Node::start(1, None).await;
+        let (leader, _) = filled(&node, Some(&scratch.0)).await;
+        write_all(&leader, large_writes()).await;
+        let (written, ()) = tokio::join!(leader.bequeath(2, 99), overwrite_while_the_disk_hangs(&leader));
+        written.unwrap();
+        let files = std::fs::read_dir(scratch.0.join("snapshots")).unwrap();
+        let heirs = files.filter(|file| file.as_ref().unwrap().path().extension() == Some("heir".as_ref()));
+        assert_eq!(heirs.count(), 1);
     });
 }
