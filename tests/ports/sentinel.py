@@ -113,11 +113,19 @@ class Observer:
         wait(f"{count} instances are down", lambda: count_down(self.port) == count)
 
 
+def instances_at(port: int) -> list[dict[str, Frame]]:
+    requests = [("MASTERS",), ("REPLICAS", NAME), ("SENTINELS", NAME)]
+    return [instance.pairs() for request in requests for instance in ask(port, "SENTINEL", *request).value]
+
+
 def flags_at(port: int) -> list[tuple[str, list[str]]]:
     """Of all instances, with their ports. Redis says `disconnected` only between two attempts to connect."""
-    requests = [("MASTERS",), ("REPLICAS", NAME), ("SENTINELS", NAME)]
-    instances = [instance.pairs() for request in requests for instance in ask(port, "SENTINEL", *request).value]
-    return [(instance["port"].value, sorted(set(instance["flags"].value.split(",")) - {"disconnected"})) for instance in instances]
+    return [(instance["port"].value, sorted(set(instance["flags"].value.split(",")) - {"disconnected"})) for instance in instances_at(port)]
+
+
+def is_connected(port: int) -> bool:
+    """Redis lists a Sentinel as soon as it hears of it, and connects to it a moment later."""
+    return not any("disconnected" in instance["flags"].value for instance in instances_at(port))
 
 
 def count_down(port: int) -> int | None:
@@ -131,7 +139,7 @@ def settled(deployment: Deployment) -> Host:
 
     def knows_all(host: Host) -> bool:
         links = [replica.pairs()["master-link-status"].value for replica in ask(host.sentinel_port, "SENTINEL", "REPLICAS", NAME).value]
-        return count_down(host.sentinel_port) == 0 and links == ["ok", "ok"]
+        return count_down(host.sentinel_port) == 0 and links == ["ok", "ok"] and is_connected(host.sentinel_port)
 
     wait("the Sentinels agree", lambda: all(map(knows_all, deployment.hosts)) and len(set(map(deployment.named_by, deployment.hosts))) == 1)
     return deployment.named_by(deployment.hosts[0])
