@@ -465,6 +465,7 @@ impl Rooms {
             budget: hosted.budget.clone(),
             scripts: Arc::default(),
             workers: Workers::default(),
+            readers: Arc::default(),
             shutdown: Notify::new(),
         }
     }

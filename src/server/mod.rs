@@ -54,6 +54,7 @@ use crate::server::connection::handshakes::Handshakes;
 use crate::server::console::Console;
 use crate::server::drain::Drain;
 use crate::server::fence::Fence;
+use crate::server::forwarded::readers::Readers;
 use crate::server::latecomers::Latecomers;
 use crate::server::memory::budget::Budget;
 use crate::server::push::invalidation::Invalidation;
@@ -117,6 +118,8 @@ pub struct Server {
     pub scripts: Arc<LongScripts>,
     /// Those threads. By default the caller, as a simulation needs it.
     pub workers: Workers,
+    /// Those of them that read for other nodes.
+    pub readers: Arc<Readers>,
     /// Notified when a client asks the server to stop (SHUTDOWN).
     pub shutdown: Notify,
 }

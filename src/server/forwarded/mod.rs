@@ -6,7 +6,7 @@ pub mod limits;
 mod queries;
 mod questions;
 mod queues;
-mod readers;
+pub mod readers;
 mod writes;
 
 use std::sync::Arc;

@@ -36,7 +36,10 @@ pub async fn answer(
     let until = Instant::now() + patience(message.len());
     while Instant::now() < until {
         let there = (server.clone(), shard.clone(), message.clone());
-        let admitted = in_turn(server, shard, until, move || admit(&there.0, &there.1, &there.2)).await;
+        let admitted = in_turn((&server.readers, &server.workers), shard, until, move || {
+            admit(&there.0, &there.1, &there.2)
+        })
+        .await;
         // Asked behind the wait, in which an earlier sending may have ended.
         if let Some(outcome) = collect(shard, tag) {
             return Some(outcome);

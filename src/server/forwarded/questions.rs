@@ -82,7 +82,7 @@ pub async fn answer(
                 look(&there.0, (&there.1, &there.2), &there.3, until, priority)
             };
             let found = match errands.iter().any(|errand| matches!(errand, Errand::Read { .. })) {
-                true => in_turn(server, shard, until, work).await,
+                true => in_turn((&server.readers, &server.workers), shard, until, work).await,
                 // These copy little, and a crowd of them would start a worker each.
                 false => Some(spawn_joined(Class::Apply, async move { work() }).await.ok()?),
             };
