@@ -8,7 +8,7 @@ use crate::state::GroupError;
 const FIRST_PATIENCE: Duration = Duration::from_millis(250);
 /// That doubles with each loss up to this, since a healthy disk has a slow sync now and then.
 const MAX_PATIENCE: Duration = Duration::from_millis(1500);
-/// Of an [awaited](Demand::Awaited) snapshot. The last two get [`MAX_PATIENCE`].
+/// Of an [awaited](Demand::Awaited) snapshot. At least the last two get [`MAX_PATIENCE`].
 const MAX_ATTEMPTS: u32 = 5;
 
 /// Who wants a snapshot.
@@ -21,7 +21,7 @@ pub enum Demand {
 }
 
 impl Demand {
-    /// Makes attempts until one is not given up. Each is told its patience, which grows with the `losses` before the first too.
+    /// Makes attempts until one is not given up. Patience doubles with each loss, counting `losses` earlier ones.
     pub(crate) async fn attempt<T, F: Future<Output = Result<T, GroupError>>>(
         self,
         losses: u32,
