@@ -12,15 +12,17 @@ mod limit;
 mod pace;
 mod random;
 mod replies;
+mod timeline;
 mod track;
 mod worker;
 mod zipf;
 
+use std::cell::RefCell;
 use std::io::{BufReader, stdin};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::rc::Rc;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use clap::{Parser, ValueEnum};
 use tokio::task::LocalSet;
@@ -30,6 +32,7 @@ use crate::batch::Batch;
 use crate::limit::Limit;
 use crate::pace::Pace;
 use crate::random::Random;
+use crate::timeline::Timeline;
 use crate::track::{Mode, Trackers};
 use crate::worker::{KeySource, Outcome, Worker};
 use crate::zipf::Zipf;
@@ -88,6 +91,9 @@ struct Flags {
     /// Send WAIT for so many replicas behind each batch; with --op zipf, behind its SETs. It counts as latency, not as an operation.
     #[arg(long, value_name = "REPLICAS")]
     wait: Option<u32>,
+    /// Also report operations, error replies and p99 for each whole second, and the Unix time at which the first began.
+    #[arg(long)]
+    timeline: bool,
     /// Runs with the same seed draw the same keys, which a cache that evicts would still hold from the run before.
     #[arg(long, default_value_t = 0)]
     seed: u32,
@@ -186,14 +192,17 @@ async fn run(flags: Flags) -> Result<String, Box<dyn std::error::Error>> {
         Limit::at(Instant::now() + Duration::from_secs_f64(flags.seconds))
     };
     let start = Instant::now();
+    let timeline = flags.timeline.then(|| Rc::new(RefCell::new(Timeline::new(start, SystemTime::now()))));
     let mut tasks = Vec::new();
     for (number, (worker, apart)) in workers.into_iter().enumerate() {
         let pace = apart.map(|apart| Pace::new(start, apart, number as f64 / connections as f64));
-        tasks.push(tokio::task::spawn_local(worker.run(limit.clone(), pace)));
+        tasks.push(tokio::task::spawn_local(worker.run(limit.clone(), pace, timeline.clone())));
     }
     let mut whole = Outcome::default();
     for task in tasks {
         whole.add(task.await??);
     }
-    Ok(whole.to_json(start.elapsed()))
+    let end = Instant::now();
+    let seconds = timeline.map(|timeline| timeline.borrow_mut().json_fields(end));
+    Ok(whole.to_json(end - start, &seconds.unwrap_or_default()))
 }

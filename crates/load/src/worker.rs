@@ -1,5 +1,6 @@
 //! One connection's closed loop, where its keys come from, and what all connections' counts add up to.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
@@ -27,6 +28,7 @@ use crate::limit::Limit;
 use crate::pace::Pace;
 use crate::random::Random;
 use crate::replies;
+use crate::timeline::Timeline;
 
 /// Room for the replies of one read.
 const READ_BYTES: usize = 64 * 1024;
@@ -77,13 +79,13 @@ impl Outcome {
         self.latencies.merge(&other.latencies);
     }
 
-    /// One line for the program that started this one.
-    pub fn to_json(&self, elapsed: Duration) -> String {
+    /// One line for the program that started this one, which ends with the `further` fields.
+    pub fn to_json(&self, elapsed: Duration, further: &str) -> String {
         let [p50, p99, p999] = [0.5, 0.99, 0.999].map(|quantile| self.latencies.quantile_us(quantile));
         let first = self.first_error.as_deref().unwrap_or("").replace(['"', '\\'], "'");
         format!(
             "{{\"operations\": {}, \"errors\": {}, \"misses\": {}, \"first_error\": \"{first}\", \"seconds\": {:.6}, \
-             \"p50_us\": {p50:.1}, \"p99_us\": {p99:.1}, \"p999_us\": {p999:.1}}}",
+             \"p50_us\": {p50:.1}, \"p99_us\": {p99:.1}, \"p999_us\": {p999:.1}{further}}}",
             self.replies,
             self.errors,
             self.misses,
@@ -156,7 +158,12 @@ impl Worker {
     }
 
     /// Sends batch after batch until the `limit`, or until all requests that it has to send are answered.
-    pub async fn run(mut self, limit: Limit, mut pace: Option<Pace>) -> io::Result<Outcome> {
+    pub async fn run(
+        mut self,
+        limit: Limit,
+        mut pace: Option<Pace>,
+        timeline: Option<Rc<RefCell<Timeline>>>,
+    ) -> io::Result<Outcome> {
         let mut outcome = Outcome::default();
         loop {
             let due = match &mut pace {
@@ -171,10 +178,16 @@ impl Worker {
             if count == 0 {
                 return Ok(outcome);
             }
+            let errors_before = outcome.errors;
             self.receive(self.batch.replies(count), &mut outcome).await?;
             self.store_missed(&mut outcome).await?;
             outcome.replies += count as u64;
-            outcome.latencies.add(due.unwrap_or(sent).elapsed().as_nanos() as u64, count as u64);
+            let now = Instant::now();
+            let nanos = now.duration_since(due.unwrap_or(sent)).as_nanos() as u64;
+            outcome.latencies.add(nanos, count as u64);
+            if let Some(timeline) = &timeline {
+                timeline.borrow_mut().add(now, nanos, count as u64, outcome.errors - errors_before);
+            }
         }
     }
 
@@ -304,7 +317,10 @@ mod tests {
             }
             std::future::pending::<()>().await;
         });
-        let outcome = runtime.block_on(worker.run(Limit::default(), None)).unwrap();
+        let timeline = Rc::new(RefCell::new(Timeline::new(Instant::now(), std::time::UNIX_EPOCH)));
+        let outcome = runtime.block_on(worker.run(Limit::default(), None, Some(timeline.clone()))).unwrap();
         assert_eq!((outcome.replies, outcome.misses, outcome.errors), (3, 2, 1));
+        let seconds = timeline.borrow_mut().json_fields(Instant::now() + Duration::from_secs(1));
+        assert!(seconds.contains(r#""operations": 3, "errors": 1,"#), "{seconds}");
     }
 }
