@@ -60,13 +60,14 @@ class RedisKind(Kind):
 class Server:
     """A running server. Use as a context: it is stopped and its folder removed at the end."""
 
-    def __init__(self, kind, cores, threads=1, extra=(), port=None):
+    def __init__(self, kind, cores, threads=1, extra=(), port=None, environment=None):
         self.kind, self.name, self.port = kind, kind.name, port or free_port()
         self.folder = tempfile.mkdtemp(prefix="slotcast-bench-")
         words = [kind.binary, "--port", self.port, "--bind", "127.0.0.1", "--dir", self.folder, *kind.flags(threads), *extra]
         log = open(Path(self.folder) / "server.log", "w")
         pin = ["taskset", "-c", ",".join(map(str, cores))]
-        self.process = subprocess.Popen([*pin, *map(str, words)], stdout=log, stderr=subprocess.STDOUT, stdin=subprocess.DEVNULL)
+        self.process = subprocess.Popen([*pin, *map(str, words)], stdout=log, stderr=subprocess.STDOUT, stdin=subprocess.DEVNULL,
+                                        env={**os.environ, **(environment or {})})
         log.close()
         self.pids = [self.process.pid]
 

@@ -18,7 +18,8 @@ QUIET_CORES = 0.1
 QUIET_FOR_S = 0.1
 QUIET_WITHIN_S = 60
 # A master that drops a replica for lagging goes on with less to do, and would be measured as faster than it is.
-KEEP_REPLICAS = ["--client-output-buffer-limit", "replica 0 0 0", "--repl-diskless-sync-delay", "0"]
+KEEP_REPLICAS = ["--client-output-buffer-limit", "replica 0 0 0"]
+SYNC_AT_ONCE = ["--repl-diskless-sync-delay", "0"]
 LAG_NOTED_S = 0.25
 COPIES = 3
 DEFAULT_BACKLOG_MIB = 10
@@ -158,14 +159,15 @@ class Replicated(Target):
     """Valkey or Redis with a primary and two asynchronous replicas for each shard: a cluster, unless there is only one shard."""
 
     def __init__(self, stack: ExitStack, kind: Kind, flags: Sequence[str] = (), *, shards: int = MASTERS,
-                 delay: Delay | None = None) -> None:
+                 delay: Delay | None = None, keeps_replicas: bool = True) -> None:
         self.clustered = shards > 1
         base = free_base_port(COPIES * shards)
         ports = list(range(base, base + COPIES * shards))
         hosts = {port: delay.host(node) if delay else "127.0.0.1" for node, port in enumerate(ports, 1)}
         if delay:
             delay.start(stack, ports)
-        flags, pids = [*flags, *KEEP_REPLICAS, "--cluster-enabled", "yes" if self.clustered else "no"], []
+        flags = [*flags, *(KEEP_REPLICAS if keeps_replicas else []), *SYNC_AT_ONCE, "--cluster-enabled", "yes" if self.clustered else "no"]
+        pids = []
         for node, port in enumerate(ports, 1):
             pids += stack.enter_context(Server(kind, EVERYWHERE, extra=[*flags, *(delay.flags(node) if delay else [])], port=port)).pids
         super().__init__(f"{kind.name} cluster" if self.clustered else f"{kind.name} + 2 replicas", ports[:shards], pids)

@@ -1,10 +1,11 @@
-"""The chart of scripts/bench. matplotlib draws it, in a virtual environment below `target`."""
+"""The charts of scripts/bench. matplotlib draws them, in a virtual environment below `target`."""
 
 import json
 import os
 import subprocess
 import sys
 from pathlib import Path
+from typing import Any
 
 HERE = Path(__file__).resolve().parent
 FOLDER = Path(os.environ.get("CARGO_TARGET_DIR", HERE.parents[2] / "target")) / "chart"
@@ -21,6 +22,12 @@ def python() -> Path:
     return FOLDER / "bin/python"
 
 
-def draw(report: object, file: Path) -> None:
-    """`report` is what --json writes."""
-    subprocess.run([python(), HERE / "plot.py", file], input=json.dumps(report), text=True, check=True)
+def draw(report: dict[str, list[dict[str, Any]]], file: Path) -> bool:
+    """`report` is what --json writes. Returns whether it has anything to draw. Of two charts, the second gets `-lasting` in its name."""
+    files = {"chart.plot": file} if report["latency"] else {}
+    if any(row["timelines"] for row in report["lasting"]):
+        files["chart.timeline"] = file.with_stem(f"{file.stem}-lasting") if files else file
+    for module, path in files.items():
+        words: list[str | Path] = [python().absolute(), "-m", module, path.absolute()]
+        subprocess.run(words, cwd=HERE.parent, input=json.dumps(report), text=True, check=True)
+    return bool(files)

@@ -13,6 +13,8 @@ from matplotlib import figure, rcParams, ticker  # type: ignore[import-not-found
 PANELS = {"p50_us": "median", "p99_us": "99th percentile"}
 # Blue and vermilion stay apart for colour-blind readers.
 OURS, THEIRS = "#0072b2", "#d55e00"
+# Text stays text, and the same figures give the same file.
+SETTINGS = {"svg.fonttype": "none", "svg.hashsalt": "slotcast", "axes.spines.top": False, "axes.spines.right": False}
 
 
 def style(side: str) -> dict[str, str]:
@@ -24,8 +26,7 @@ def style(side: str) -> dict[str, str]:
 
 
 def plot(rows: list[dict[str, Any]], file: str) -> None:
-    # Text stays text, and the same figures give the same file.
-    rcParams.update({"svg.fonttype": "none", "svg.hashsalt": "slotcast", "axes.spines.top": False, "axes.spines.right": False})
+    rcParams.update(SETTINGS)
     chart = figure.Figure(figsize=(10, 4.6), layout="constrained")
     panels = chart.subplots(1, len(PANELS), sharey=True)
     for axes, (quantile, title) in zip(panels, PANELS.items(), strict=True):
