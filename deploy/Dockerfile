@@ -1,12 +1,21 @@
 # From the repository's root: docker build --file deploy/Dockerfile --tag slotcast:0.7.0 .
+# With --build-arg PGO=no it builds without profile guidance: sooner, but a slower server.
 
 FROM rust:1.95-bookworm AS build
+ARG PGO=yes
+# The tools of scripts/pgo. Should one of them not install, scripts/build-server says so and builds without a profile.
+RUN case "$PGO" in \
+        yes) apt-get update && apt-get install --yes --no-install-recommends openssl procps python3; \
+            rustup component add llvm-tools || true ;; \
+        no) ;; \
+        *) echo "PGO must be yes or no" >&2; exit 1 ;; \
+    esac
 WORKDIR /source
 COPY . .
 RUN --mount=type=cache,target=/usr/local/cargo/registry \
     --mount=type=cache,target=/source/target \
-    cargo build --locked --release --bin slotcast \
-    && strip -o /slotcast target/release/slotcast
+    if [ "$PGO" = no ]; then binary=$(scripts/build-server --no-pgo); else binary=$(scripts/build-server); fi \
+    && strip -o /slotcast "$binary"
 
 FROM debian:bookworm-slim
 # redis-cli, in which the manual gives an operator's commands.

@@ -25,6 +25,8 @@ services:
     build: # for all three
       context: ..
       dockerfile: deploy/Dockerfile
+      args:
+        PGO: ${SLOTCAST_PGO:-yes}
     command: >-
       --cluster-announce-ip node1 --cluster-enabled yes --cluster-seeds node1:7000 node2:7000 node3:7000
       --cluster-shards ${SLOTCAST_SHARDS:-0} --port 7000 --standalone-port 6379

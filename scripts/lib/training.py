@@ -1,13 +1,15 @@
 """The load under which scripts/pgo counts the server's branches.
 
-The compiler makes code that never runs here small instead of fast. So this covers each value type, pushes, TLS and
-the standalone port too.
+The compiler makes code that never runs here small instead of fast. So this covers each value type, pushes, TLS,
+the standalone port, and a full cache that writes snapshots too.
 """
 
 import os
 import subprocess
 import sys
 import tempfile
+import time
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -16,11 +18,14 @@ import certificates
 import documents
 import filters
 import growth
+import shared_connection
 from clusters import SlotcastCluster
+from lasting.cases import ASIDE_1K, ASIDE_32K, CACHE_MIB, SET_1K, SET_1K_P16, Workload
+from lasting.generators import generate
 from measure import Case, Load
 from paired import Request
 from replicated import Eval
-from resp import Connection, encode
+from resp import Connection, encode, fields
 from servers import Kind, Server, free_port
 
 CORES = sorted(os.sched_getaffinity(0))
@@ -31,6 +36,11 @@ ELEMENTS = 20_000
 LOAD_S = 1.0
 COMMAND_S = 0.03
 JOBS = 2_000
+# The part of the benchmark's cache, and of its keys, that the lasting loads have here.
+LASTING_PART = 4
+LASTING_S = 4.0
+# The first one fills the cache.
+LASTING = [Workload("set-32k", ASIDE_32K.value, ASIDE_32K.keys, ("--op", "set")), ASIDE_32K, SET_1K_P16, SET_1K, ASIDE_1K]
 PLAIN = [Case(op, 64, pipeline) for op in ("set", "get") for pipeline in (1, 16)]
 DOCUMENT_REQUESTS = [
     "JSON.GET product:####",
@@ -109,6 +119,25 @@ def job_queue(producer_port: int, worker_port: int) -> None:
             subscriber.read()
 
 
+def mixed_batches(port: int) -> None:
+    for mix in shared_connection.MIXES:
+        shared_connection.run(shared_connection.Port("training", port), shared_connection.batch_of(mix), LOAD_S / 4)
+
+
+def lasting_load(generator: Path, cluster: SlotcastCluster, workload: Workload, saves: bool) -> None:
+    """If it `saves`, the nodes write one snapshot after the other. Left alone, they might write none in so short a time."""
+    flags = [*workload.flags, "--value", workload.value, "--keys", workload.keys // LASTING_PART, "--seed", int(saves)]
+    with ThreadPoolExecutor() as pool:
+        running = pool.submit(generate, generator, cluster.port(1), LASTING_S, *flags)
+        while saves and not running.done():
+            for node in range(1, cluster.nodes + 1):
+                if fields(cluster.ask(node, "INFO", "persistence"))["rdb_bgsave_in_progress"] == "0":
+                    cluster.ask(node, "BGSAVE")
+            time.sleep(LOAD_S / 4)
+    if (report := running.result())["errors"]:
+        raise RuntimeError(f"{workload.name}: {report['errors']} error replies, first: {report['first_error']}")
+
+
 def single_node(binary: Path, generator: Path) -> None:
     load, secure_port = Load(generator, CORES), free_port()
     with tempfile.TemporaryDirectory() as folder:
@@ -134,6 +163,7 @@ def one_shard(binary: Path, generator: Path) -> None:
         small_values(load, cluster.standalone_port(1))
         for node in (1, 2):
             job_queue(cluster.port(1), cluster.standalone_port(node))
+        mixed_batches(cluster.standalone_port(1))
         tracked_writes(generator, cluster.port(1))
 
 
@@ -158,8 +188,18 @@ def three_shards(binary: Path, generator: Path) -> None:
         cluster.restart(2)
 
 
+def full_cache(binary: Path, generator: Path) -> None:
+    flags = f"--maxmemory {CACHE_MIB // LASTING_PART}mb --maxmemory-policy allkeys-lru"
+    with SlotcastCluster(flags, binary=binary, plain=True) as cluster:
+        cluster.wait_all_home()
+        mixed_batches(cluster.standalone_port(1))
+        for workload in LASTING:
+            for saves in (False, True):
+                lasting_load(generator, cluster, workload, saves)
+
+
 def train(binary: Path, generator: Path) -> None:
     """Every server is stopped in order, since it writes its counts when it exits."""
-    for layout in (single_node, one_shard, three_shards):
+    for layout in (single_node, one_shard, three_shards, full_cache):
         print(f"training: {layout.__name__.replace('_', ' ')}", file=sys.stderr)
         layout(binary, generator)
