@@ -94,5 +94,6 @@ def lasting_has_every_peer_and_a_chart(folder: Path) -> None:
 TESTS = (
     lasting_cases_share_runs_and_report_error_replies,
     shared_counts_time_and_log_entries,
+    stages_names_the_three_largest,
 )
 LONG_TESTS = (lasting_has_every_peer_and_a_chart,)

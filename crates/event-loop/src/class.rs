@@ -3,7 +3,7 @@
 /// What a task does, which decides when it runs. Of the tasks that are ready, those of an earlier class go first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Class {
-    /// Replicates a shard's log, or sends over the bus. It waits for nothing: it does no file I/O,
+    /// Replicates a shard's log, sends over the bus, or receives entries from it. It waits for nothing: it does no file I/O,
     /// takes no slot's lock, and copies little.
     Raft,
     /// The same, but never beside another of its class: what these share changes only at an `await`.

@@ -10,6 +10,7 @@
 pub mod blocking_pool;
 pub mod class;
 mod queues;
+pub mod stage;
 mod state;
 mod threads;
 mod watchdog;
@@ -25,7 +26,7 @@ use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 
 use crate::class::Class;
-use crate::threads::{READY_CLIENTS, STAYS, Shared};
+use crate::threads::{CLASS, READY_CLIENTS, STAYS, Shared};
 use crate::watchdog::HAS_STALLED;
 
 static INSTALLED: OnceLock<EventLoop> = OnceLock::new();
@@ -110,6 +111,18 @@ where
     match INSTALLED.get() {
         Some(installed) => tokio::spawn(installed.task(class, future)),
         None => tokio::spawn(future),
+    }
+}
+
+/// Has a future run as a task of a class, and waits for it. The task is queued at the first poll, and ends when the result is dropped.
+/// In a task of that class, and without a loop, the future runs in place.
+pub async fn in_class<F>(class: Class, future: F) -> F::Output
+where
+    F: Future<Output: Send> + Send + 'static,
+{
+    match INSTALLED.get().filter(|_| CLASS.get() != Some(class)) {
+        Some(installed) => installed.task(class, future).await,
+        None => future.await,
     }
 }
 

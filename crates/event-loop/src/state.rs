@@ -133,6 +133,11 @@ impl<T> State<T> {
         })
     }
 
+    /// The class of the task that a thread has just been given.
+    pub fn class_of(&self, thread: usize) -> Option<Class> {
+        if let Activity::Running(class, _) = self.threads[thread] { Some(class) } else { None }
+    }
+
     fn is_in_request(&self, thread: usize) -> bool {
         self.threads[thread] == Activity::Stalled(Class::Client)
     }

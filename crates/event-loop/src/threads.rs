@@ -12,12 +12,12 @@ use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 
 use async_task::Runnable;
-use nix::time::ClockId;
 use nix::unistd::{Pid, gettid};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::runtime::{Builder, Runtime};
 
 use crate::class::Class;
+use crate::stage::{Stage, thread_time};
 use crate::state::{PERMANENT, State, Step};
 
 /// A thread that has slept for so long ends, and frees its buffers and its interpreter.
@@ -26,6 +26,8 @@ const KEEP_ALIVE: Duration = Duration::from_secs(10);
 const METERING: Duration = Duration::from_millis(2);
 
 thread_local! {
+    /// The class of the task that this thread runs.
+    pub static CLASS: Cell<Option<Class>> = const { Cell::new(None) };
     /// The other clients that were ready when this thread's task began.
     pub static READY_CLIENTS: Cell<usize> = const { Cell::new(0) };
     /// That task has woken itself to run again in this round, not to yield.
@@ -127,19 +129,24 @@ impl Shared {
     /// A thread's life.
     fn work(self: Arc<Self>, number: usize) {
         self.state.lock().ids.insert(number, gettid());
+        let control = Stage::named("control");
+        let poller = Stage::named("poller");
         let mut metered = (Instant::now(), Duration::ZERO);
         loop {
             // One task per poll, so that each has tokio's whole budget and yields when that is spent.
             let tasks = poll_fn(|context| match self.next_step(number, &mut metered) {
                 Step::Run(task) => {
-                    task.run();
+                    match CLASS.get() {
+                        Some(Class::Control) => control.measure(|| task.run()),
+                        _ => task.run(),
+                    };
                     context.waker().wake_by_ref();
                     Poll::Pending
                 }
                 step => Poll::Ready(step),
             });
             match self.reactor.handle().block_on(tasks) {
-                Step::Poll => self.poll(),
+                Step::Poll => poller.measure(|| self.poll()),
                 _ if self.sleep(number) => {}
                 _ => return,
             }
@@ -150,12 +157,13 @@ impl Shared {
     fn next_step(self: &Arc<Self>, number: usize, metered: &mut (Instant, Duration)) -> Step<Runnable> {
         let now = Instant::now();
         if now >= metered.0 + METERING {
-            let used = ClockId::CLOCK_THREAD_CPUTIME_ID.now().map_or(metered.1, Duration::from);
+            let used = thread_time();
             self.used.fetch_add(used.saturating_sub(metered.1).as_nanos() as u64, Relaxed);
             *metered = (now, used);
         }
         let mut state = self.state.lock();
         let step = state.step(number, now);
+        CLASS.set(state.class_of(number));
         READY_CLIENTS.set(state.queues.len(Class::Client));
         if state.is_in_use
             && let Some(watchdog) = state.resting.take()

@@ -25,9 +25,9 @@ def read_meters(target: Target) -> list[tuple[float, dict[str, int]]]:
     """For each node, the CPU time of its process and of each stage so far, in µs."""
     nodes = []
     for port, pid in zip(target.ports, target.pids, strict=True):
-        stages = {name.removeprefix(PREFIX): int(value) for name, value in info(port, "stages").items() if name.startswith(PREFIX)}
+        stages = {name.removeprefix(PREFIX): int(value) for name, value in info(port, "cpu").items() if name.startswith(PREFIX)}
         if not stages:
-            raise RuntimeError(f"INFO stages has no line {PREFIX}<name> under SLOTCAST_METER_STAGES=1: this server meters no stages")
+            raise RuntimeError(f"INFO cpu has no line {PREFIX}<name> under SLOTCAST_METER_STAGES=1: this server meters no stages")
         nodes.append((cpu_us(pid), stages))
     return nodes
 
@@ -44,7 +44,7 @@ def shares(setup: Setup, shards: int, notes: list[str]) -> dict[str, float]:
         for name, spent in stages_after.items():
             largest[name] = max(largest[name], (spent - stages_before.get(name, 0)) / (cpu_after - cpu_before))
     if not any(largest.values()):
-        raise RuntimeError("no stage in INFO stages has used any CPU time under the load")
+        raise RuntimeError("no stage in INFO cpu has used any CPU time under the load")
     return largest
 
 

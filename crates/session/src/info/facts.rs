@@ -63,6 +63,8 @@ pub struct Facts {
     pub client_memory: u64,
     pub evicted_clients: u64,
     pub event_loop: slotcast_event_loop::Figures,
+    /// The processor time of each serial stage, if that is measured.
+    pub stages: Vec<(String, std::time::Duration)>,
     pub max_memory: u64,
     pub policy: &'static str,
     /// Of each database that has any: keys, and how many of them expire.
@@ -248,6 +250,7 @@ impl Facts {
         self.defrag_current_millis = metrics.defrag.current_millis.load(Relaxed);
         self.defrag_effort = metrics.defrag.effort.load(Relaxed);
         self.event_loop = slotcast_event_loop::figures();
+        self.stages = slotcast_event_loop::stage::times();
         self.evicted_clients = metrics.evicted_clients.count();
         self.early_fills = metrics.early_fills.count();
         self.error_replies = metrics.error_replies.count();

@@ -241,10 +241,14 @@ fn modules(_: &Facts) -> Vec<(String, String)> {
 }
 
 fn cpu(facts: &Facts) -> Vec<(String, String)> {
-    lines! {
+    let mut lines = lines! {
         "used_cpu_sys": format!("{:.6}", facts.vitals.cpu_system),
         "used_cpu_user": format!("{:.6}", facts.vitals.cpu_user),
+    };
+    for (stage, time) in &facts.stages {
+        lines.push((format!("stage_cpu_us_{stage}"), time.as_micros().to_string()));
     }
+    lines
 }
 
 fn command_stats(facts: &Facts) -> Vec<(String, String)> {
