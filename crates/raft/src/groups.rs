@@ -13,6 +13,8 @@ use openraft::{Config, Raft, SnapshotPolicy};
 use parking_lot::Mutex;
 use slotcast_base::id::{GroupId, MemberId, NodeId};
 use slotcast_event_loop::class::Class;
+use slotcast_event_loop::in_class;
+use slotcast_event_loop::stage::Stage;
 use slotcast_net::bus::Bus;
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, RwLock, Semaphore, watch};
@@ -154,7 +156,10 @@ impl Groups {
     fn with(bus: Bus, durable: Option<Arc<Durable>>) -> Groups {
         let members = Arc::<Members>::default();
         let directory = members.clone();
-        bus.serve(RAFT_SERVICE, Arc::new(move |from, body| Box::pin(answer(directory.clone(), from, body))));
+        bus.serve_in_parallel(
+            RAFT_SERVICE,
+            Arc::new(move |from, body| Box::pin(answer(directory.clone(), from, body))),
+        );
         let sending = Arc::new(Semaphore::new(SNAPSHOTS_AT_ONCE));
         let saving = Arc::new(Semaphore::new(1));
         Groups { bus, members, sending, saving, budget: Arc::default(), skips: Arc::default(), durable }
@@ -198,7 +203,8 @@ impl Groups {
         let (applier, log) = self.restored(&options, &outside.eligibility, opening).await?;
         outside.log.get_or_init(|| log.clone());
         // A machine without workers is applied by openraft's tasks, and shares its state with the cluster's other tasks.
-        let serial = Serial::new(if applier.workers().are_inline() { Class::Control } else { Class::Raft });
+        let class = if applier.workers().are_inline() { Class::Control } else { Class::Raft };
+        let serial = Serial::new(class, Stage::named(format_args!("raft_{}", options.group.0)));
         let adapter = Adapter::new(applier, kept.clone());
         let applier = adapter.applier.clone();
         let raft = Raft::new(options.member, Arc::new(config), network, log.clone(), adapter);
@@ -416,6 +422,12 @@ async fn answer(members: Arc<Members>, from: NodeId, body: Bytes) -> Bytes {
     };
     let member = members.read().get(&to.group).cloned();
     match member.filter(|there| there.options.member == to.member) {
+        // The metadata group shares its state with the cluster's other tasks.
+        Some(there) if to.group == GroupId::META => {
+            let serial = there.serial.clone();
+            let answered = Box::pin(async move { there.answer(from, message).await });
+            Box::pin(in_class(Class::Control, serial.run(answered))).await
+        }
         Some(there) => there.serial.clone().run(pin!(there.answer(from, message))).await,
         None => refused(format!("no member {} of {} lives here", to.member, to.group)),
     }

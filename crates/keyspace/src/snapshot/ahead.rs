@@ -313,9 +313,9 @@ impl Ahead {
             let lacking = record.filter(|record| self.lacks((number, slot), record));
             let is_crowded = lacking.is_some() && self.unchanged.len() >= MAX_UNCHANGED;
             if slot.renumbers_soon() || is_crowded && slot.len() <= MANY_KEYS && !is_large(slot, self.slice) {
-                self.write(|this, out| this.write_slot(number, slot, out));
+                self.write(0, |this, out| this.write_slot(number, slot, out));
             } else if let Some(record) = lacking {
-                self.write(|this, out| {
+                self.write(record.string().map_or(0, <[u8]>::len), |this, out| {
                     (this.form.slot)(number, versions, out);
                     this.put((number, versions), record, out);
                 });
@@ -361,11 +361,11 @@ impl Ahead {
         }
     }
 
-    /// Appends to the last block what `f` writes.
-    fn write(&mut self, f: impl FnOnce(&mut Self, &mut Vec<u8>)) {
+    /// Appends to the last block what `f` writes, which is at least `least` bytes.
+    fn write(&mut self, least: usize, f: impl FnOnce(&mut Self, &mut Vec<u8>)) {
         // A block ends a little short of a slice: the next record fits without moving it, and the block into one chunk.
         let mut block = match self.blocks.pop_back() {
-            Some(block) if block.len() < self.slice / 8 * 7 => block,
+            Some(block) if block.len() + least < self.slice / 8 * 7 => block,
             full => {
                 self.blocks.extend(full);
                 Vec::with_capacity(self.slice)

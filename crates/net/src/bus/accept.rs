@@ -16,10 +16,11 @@ use parking_lot::RwLock;
 use slotcast_base::id::NodeId;
 use slotcast_base::time::Alarm;
 use slotcast_event_loop::class::Class;
-use slotcast_event_loop::spawn;
+use slotcast_event_loop::stage::Stage;
+use slotcast_event_loop::{in_class, spawn};
 use tokio::time::{sleep, timeout};
 
-use crate::bus::call::Service;
+use crate::bus::call::{Lane, Service};
 use crate::bus::complaints::Complaints;
 use crate::bus::contact::{Contact, Contacts};
 use crate::bus::frame::Frame;
@@ -130,7 +131,12 @@ impl Entrance {
             0 => self.nodes.take(None, CONNECTIONS),
             _ => self.nodes.take(Some(proven.node), CONNECTIONS_EACH),
         };
-        let Some(Err(error)) = place.hold(self.answer(halves, proven.node)).await else {
+        let node = proven.node;
+        let stage = Stage::named(format_args!("receive_{}_{}", proven.lane as u8, node.short()));
+        let answering = stage.measure_polls(Box::pin(async move { self.answer(halves, node).await }));
+        // The entries of different nodes are taken in side by side.
+        let class = if proven.lane == Lane::Bulk { Class::Raft } else { Class::Control };
+        let Some(Err(error)) = place.hold(in_class(class, answering)).await else {
             return tracing::warn!(%from, "closing a bus connection: there are too many");
         };
         tracing::debug!(%from, %error, "an incoming bus connection ended");

@@ -26,6 +26,37 @@ pub enum Lane {
     Messages,
 }
 
+/// The bytes of a call, in parts that are sent from where they lie.
+#[derive(Clone, Debug, Default)]
+pub struct Body {
+    /// The first part.
+    pub first: Bytes,
+    /// The others; most calls have none.
+    pub rest: Vec<Bytes>,
+}
+
+impl Body {
+    /// Appends a part.
+    pub fn push(&mut self, part: Bytes) {
+        if self.first.is_empty() && self.rest.is_empty() {
+            self.first = part;
+        } else {
+            self.rest.push(part);
+        }
+    }
+
+    /// Bytes of all parts.
+    pub fn size(&self) -> usize {
+        self.first.len() + self.rest.iter().map(Bytes::len).sum::<usize>()
+    }
+}
+
+impl From<Bytes> for Body {
+    fn from(first: Bytes) -> Body {
+        Body { first, rest: Vec::new() }
+    }
+}
+
 /// Whom to call: a node, wherever it is now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Peer {

@@ -67,9 +67,9 @@ impl fmt::Display for FrameError {
 impl std::error::Error for FrameError {}
 
 impl Frame {
-    /// The frame without its body, into `out`: the caller writes the body after it.
-    pub fn put_head(&self, out: &mut BytesMut) {
-        let body = self.body().len();
+    /// The frame without its body, into `out`: the caller writes the body after it, and `more` bytes that belong to the body too.
+    pub fn put_head(&self, more: usize, out: &mut BytesMut) {
+        let body = self.body().map_or(0, Bytes::len) + more;
         let mut head = |extra: usize, kind: u8, id: u64| {
             out.put_u32((HEAD + extra + body) as u32);
             out.put_u8(kind);
@@ -90,10 +90,10 @@ impl Frame {
     }
 
     /// Its body.
-    pub fn body(&self) -> &[u8] {
+    pub fn body(&self) -> Option<&Bytes> {
         match self {
-            Frame::Request { body, .. } | Frame::Answer { body, .. } => body,
-            Frame::Ping | Frame::Pong => &[],
+            Frame::Request { body, .. } | Frame::Answer { body, .. } => Some(body),
+            Frame::Ping | Frame::Pong => None,
         }
     }
 
@@ -139,8 +139,8 @@ mod tests {
     fn encoded(frames: &[Frame]) -> BytesMut {
         let mut out = BytesMut::new();
         for frame in frames {
-            frame.put_head(&mut out);
-            out.extend_from_slice(frame.body());
+            frame.put_head(0, &mut out);
+            out.extend(frame.body().cloned());
         }
         out
     }

@@ -15,10 +15,11 @@ use parking_lot::Mutex;
 use slotcast_base::id::NodeId;
 use slotcast_event_loop::class::Class;
 use slotcast_event_loop::spawn;
+use slotcast_event_loop::stage::Stage;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at, sleep, timeout};
 
-use crate::bus::call::{Answered, BusError, Lane};
+use crate::bus::call::{Answered, Body, BusError, Lane};
 use crate::bus::complaints::Complaints;
 use crate::bus::contact::{Contact, Contacts};
 use crate::bus::frame::Frame;
@@ -82,7 +83,7 @@ pub struct Link {
 struct Call {
     expected: Option<NodeId>,
     service: u8,
-    body: Bytes,
+    body: Body,
     answer: oneshot::Sender<Answered>,
 }
 
@@ -94,7 +95,9 @@ impl Link {
         let sight = Sight { addr, lane, reach: outgoing.reach.clone(), found: None };
         let keeper = Keeper { outgoing, sight, inbox, queued: queued.clone(), warned: None };
         // The control lane says who is reachable, which elections are judged by. The others only carry calls.
-        spawn(if lane == Lane::Control { Class::Control } else { Class::Raft }, keeper.run());
+        let class = if lane == Lane::Control { Class::Control } else { Class::Raft };
+        let stage = Stage::named(format_args!("send_{}_{}", lane as u8, addr.to_string().replace(':', "_")));
+        spawn(class, stage.measure_polls(Box::pin(keeper.run())));
         Link { calls, queued, limit: QUEUE_BYTES[lane as usize] }
     }
 
@@ -103,9 +106,9 @@ impl Link {
         &self,
         expected: Option<NodeId>,
         service: u8,
-        body: Bytes,
+        body: Body,
     ) -> Result<oneshot::Receiver<Answered>, BusError> {
-        let length = body.len();
+        let length = body.size();
         if self.queued.fetch_add(length, Ordering::Relaxed) + length > self.limit.max(length) {
             self.queued.fetch_sub(length, Ordering::Relaxed);
             return Err(BusError::NotDelivered("the queue to that node is full".into()));
@@ -261,7 +264,7 @@ impl Keeper {
     }
 
     fn dequeue(&self, call: &Call) {
-        self.queued.fetch_sub(call.body.len(), Ordering::Relaxed);
+        self.queued.fetch_sub(call.body.size(), Ordering::Relaxed);
     }
 
     /// Carries calls until the connection breaks (why), or nobody can call any more (`None`).
@@ -303,8 +306,8 @@ impl Keeper {
                     while let Some(taken) = call {
                         self.dequeue(&taken);
                         next_id += 1;
-                        if let Some(frame) = self.admit(taken, next_id, node, pending) {
-                            writer.feed(&frame).await?;
+                        if let Some((frame, rest)) = self.admit(taken, next_id, node, pending) {
+                            writer.feed_parts(&frame, &rest).await?;
                         }
                         call = self.inbox.try_recv().ok();
                     }
@@ -314,8 +317,8 @@ impl Keeper {
         }
     }
 
-    /// The frame for a call, unless it must not be sent.
-    fn admit(&mut self, call: Call, id: u64, node: NodeId, pending: &Pending) -> Option<Frame> {
+    /// The frame for a call and the rest of its body, unless it must not be sent.
+    fn admit(&mut self, call: Call, id: u64, node: NodeId, pending: &Pending) -> Option<(Frame, Vec<Bytes>)> {
         if call.answer.is_closed() {
             return None;
         }
@@ -337,7 +340,7 @@ impl Keeper {
             return None;
         }
         pending.insert(id, call.answer);
-        Some(Frame::Request { id, service: call.service, body: call.body })
+        Some((Frame::Request { id, service: call.service, body: call.body.first }, call.body.rest))
     }
 }
 

@@ -29,15 +29,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use slotcast_base::id::NodeId;
+use slotcast_event_loop::class::Class;
+use slotcast_event_loop::in_class;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::bus::accept::{Entrance, Services};
-use crate::bus::call::{BusError, Lane, Peer, PendingAnswer, Service};
+use crate::bus::call::{Body, BusError, Lane, Peer, PendingAnswer, Service};
 use crate::bus::complaints::Complaints;
 use crate::bus::contact::{ContactHook, Contacts};
 use crate::bus::frame::MAX_FRAME;
@@ -129,7 +132,17 @@ impl Bus {
     }
 
     /// Answers the calls to `service` from now on. Calls to a service nobody serves are refused. Each has a number of its own.
+    /// Its answers are made in tasks of [`Class::Control`].
     pub fn serve(&self, service: u8, answer: Service) {
+        let controlled = move |from, body| -> BoxFuture<'static, Bytes> {
+            let answer = answer.clone();
+            Box::pin(in_class(Class::Control, async move { answer(from, body).await }))
+        };
+        self.serve_in_parallel(service, Arc::new(controlled));
+    }
+
+    /// The same for a service that needs no such task: calls of [`Lane::Bulk`] are answered beside those.
+    pub fn serve_in_parallel(&self, service: u8, answer: Service) {
         let other = self.0.services.write().insert(service, answer);
         assert!(other.is_none(), "two services of the bus have the number {service}");
     }
@@ -155,10 +168,15 @@ impl Bus {
     /// Queues a call at once, behind the earlier ones of this lane, and returns its answer to come. It may take
     /// for ever while the peer is silent but connected; dropping it forgets the call.
     pub fn submit(&self, peer: Peer, lane: Lane, service: u8, body: Bytes) -> PendingAnswer {
-        if body.len() > MAX_FRAME {
+        self.submit_parts(peer, lane, service, body.into())
+    }
+
+    /// The same for a body in parts.
+    pub fn submit_parts(&self, peer: Peer, lane: Lane, service: u8, body: Body) -> PendingAnswer {
+        if body.size() > MAX_FRAME {
             return PendingAnswer::failed(format!(
                 "a call of {} bytes: at most {MAX_FRAME} are carried",
-                body.len()
+                body.size()
             ));
         }
         match self.link(self.whereabouts(peer), lane) {

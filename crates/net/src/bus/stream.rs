@@ -1,13 +1,14 @@
 //! Frames over the two halves of a connection: a reader that cuts, a writer that coalesces.
 
-use std::io;
+use std::future::poll_fn;
+use std::io::{self, IoSlice};
+use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use bytes::{BufMut, BytesMut};
-use futures::FutureExt;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use bytes::{BufMut, Bytes, BytesMut};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
@@ -15,12 +16,18 @@ use crate::bus::frame::{Frame, MAX_FRAME};
 
 /// Bytes asked of the socket at once, unless a frame under way needs more.
 const READ_SIZE: usize = 64 << 10;
+/// A frame of so many bytes is read into memory of its own.
+const LONG_FRAME: usize = 32 << 10;
+/// Behind such a frame only so many bytes are asked for at first: they have to be copied if they begin another.
+const PEEK: usize = 512;
 /// A frame under way reserves at most this much ahead, so that a claimed length costs nothing until bytes come.
 const RESERVE_AHEAD: usize = 4 << 20;
 /// Frames are gathered into one write up to this many bytes.
 const WRITE_SIZE: usize = 64 << 10;
-/// A body at least this long is written from where it lies instead of being copied into the gathered write.
-const BIG_BODY: usize = 32 << 10;
+/// A part of a body that is at least this long is written from where it lies instead of being copied into the gathered write.
+const SHARED_PART: usize = 4 << 10;
+/// The same on a connection that takes a write of its own for that, as one with TLS does.
+const SEPARATE_PART: usize = 32 << 10;
 
 /// Time the other node has to take one write; then the connection is given up (its host may be gone without a word).
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -49,12 +56,14 @@ pub struct Reader {
     room: Room,
     /// What the frame under way takes of it.
     taken: Option<OwnedSemaphorePermit>,
+    /// Whether `input` was made for one long frame.
+    is_fitted: bool,
 }
 
 impl Reader {
     /// Reads from `half`.
     pub fn new(half: Box<dyn AsyncRead + Send + Unpin>, room: Room) -> Reader {
-        Reader { half, input: BytesMut::with_capacity(READ_SIZE), room, taken: None }
+        Reader { half, input: BytesMut::with_capacity(READ_SIZE), room, taken: None, is_fitted: false }
     }
 
     /// The next frame that has already come in, if a whole one has.
@@ -74,10 +83,34 @@ impl Reader {
             let room = (missing / ROOM_UNIT) as u32;
             self.taken = self.room.0.clone().acquire_many_owned(room).await.ok();
         }
-        self.input.reserve(missing.clamp(READ_SIZE / 4, RESERVE_AHEAD));
+        self.make_room(missing);
         match self.half.read_buf(&mut self.input).await? {
             0 => Err(io::ErrorKind::UnexpectedEof.into()),
             _ => Ok(()),
+        }
+    }
+
+    /// For the next read, while the frame under way lacks so many bytes.
+    fn make_room(&mut self, missing: usize) {
+        let free = self.input.capacity() - self.input.len();
+        let whole = self.input.len() + missing;
+        if (LONG_FRAME..=RESERVE_AHEAD).contains(&whole) {
+            if free < missing {
+                let mut fitted = BytesMut::with_capacity(whole + PEEK);
+                fitted.extend_from_slice(&self.input);
+                self.input = fitted;
+                self.is_fitted = true;
+            }
+        } else if whole > RESERVE_AHEAD {
+            self.input.reserve(missing.clamp(READ_SIZE / 4, RESERVE_AHEAD));
+        } else if !self.is_fitted {
+            self.input.reserve(missing.max(READ_SIZE / 4));
+        } else if free < missing {
+            // `reserve` would keep the size of the long frame's memory.
+            let mut fresh = BytesMut::with_capacity(READ_SIZE);
+            fresh.extend_from_slice(&self.input);
+            self.input = fresh;
+            self.is_fitted = false;
         }
     }
 }
@@ -86,13 +119,20 @@ impl Reader {
 pub struct Writer {
     half: Box<dyn AsyncWrite + Send + Unpin>,
     output: BytesMut,
+    /// The parts that are not copied into `output`, each with its place there.
+    shared: Vec<(usize, Bytes)>,
     progress: Arc<AtomicUsize>,
 }
 
 impl Writer {
     /// Writes to `half`.
     pub fn new(half: Box<dyn AsyncWrite + Send + Unpin>) -> Writer {
-        Writer { half, output: BytesMut::with_capacity(WRITE_SIZE), progress: Arc::default() }
+        Writer {
+            half,
+            output: BytesMut::with_capacity(WRITE_SIZE),
+            shared: Vec::new(),
+            progress: Arc::default(),
+        }
     }
 
     /// Counts the writes that stood still until the peer had taken something: a long frame on a slow network is no
@@ -103,52 +143,79 @@ impl Writer {
 
     /// Takes a frame; writes what has gathered once it is worth a write.
     pub async fn feed(&mut self, frame: &Frame) -> io::Result<()> {
-        frame.put_head(&mut self.output);
-        let body = frame.body();
-        if body.len() < BIG_BODY {
-            self.output.put_slice(body);
-        } else {
-            self.flush().await?;
-            timeout(WRITE_TIMEOUT, write_all(&mut self.half, body, &self.progress)).await??;
+        self.feed_parts(frame, &[]).await
+    }
+
+    /// The same for a frame whose body goes on in further parts.
+    pub async fn feed_parts(&mut self, frame: &Frame, rest: &[Bytes]) -> io::Result<()> {
+        frame.put_head(rest.iter().map(Bytes::len).sum(), &mut self.output);
+        let least_shared = if self.half.is_write_vectored() { SHARED_PART } else { SEPARATE_PART };
+        for part in frame.body().into_iter().chain(rest) {
+            if self.output.len() >= WRITE_SIZE {
+                self.flush().await?;
+            }
+            if part.len() < least_shared {
+                self.output.put_slice(part);
+            } else {
+                self.shared.push((self.output.len(), part.clone()));
+            }
         }
-        if self.output.len() >= WRITE_SIZE { self.flush().await } else { Ok(()) }
+        let gathered = self.output.len() + self.shared.iter().map(|(_, part)| part.len()).sum::<usize>();
+        if gathered >= WRITE_SIZE { self.flush().await } else { Ok(()) }
     }
 
     /// Writes what has gathered.
     pub async fn flush(&mut self) -> io::Result<()> {
-        if !self.output.is_empty() {
-            timeout(WRITE_TIMEOUT, write_all(&mut self.half, &self.output, &self.progress)).await??;
-            self.output.clear();
+        if self.output.is_empty() && self.shared.is_empty() {
+            return Ok(());
         }
+        let mut slices = Vec::with_capacity(2 * self.shared.len() + 1);
+        let mut start = 0;
+        for (at, part) in &self.shared {
+            slices.extend([IoSlice::new(&self.output[start..*at]), IoSlice::new(part)]);
+            start = *at;
+        }
+        slices.push(IoSlice::new(&self.output[start..]));
+        slices.retain(|slice| !slice.is_empty());
+        timeout(WRITE_TIMEOUT, write_all(&mut self.half, &mut slices, &self.progress)).await??;
+        self.output.clear();
+        self.shared.clear();
         Ok(())
     }
 }
 
 async fn write_all(
     half: &mut (dyn AsyncWrite + Send + Unpin),
-    mut bytes: &[u8],
+    mut slices: &mut [IoSlice<'_>],
     progress: &AtomicUsize,
 ) -> io::Result<()> {
-    while !bytes.is_empty() {
-        let written = match half.write(bytes).now_or_never() {
-            Some(written) => written?,
-            None => {
-                let written = half.write(bytes).await?;
-                progress.fetch_add(1, Ordering::Relaxed);
-                written
-            }
-        };
+    while !slices.is_empty() {
+        let mut has_waited = false;
+        let write = poll_fn(|task| {
+            let written = match &*slices {
+                // A socket takes this with less ado.
+                [only] => Pin::new(&mut *half).poll_write(task, only),
+                all => Pin::new(&mut *half).poll_write_vectored(task, all),
+            };
+            has_waited |= written.is_pending();
+            written
+        });
+        let written = write.await?;
         if written == 0 {
             return Err(io::ErrorKind::WriteZero.into());
         }
-        bytes = &bytes[written..];
+        if has_waited {
+            progress.fetch_add(1, Ordering::Relaxed);
+        }
+        IoSlice::advance_slices(&mut slices, written);
     }
     Ok(())
 }
 
 #[cfg(test)]
 mod tests {
-    use tokio::io::{DuplexStream, duplex, split};
+    use futures::FutureExt;
+    use tokio::io::{AsyncWriteExt, DuplexStream, duplex, split};
 
     use super::*;
 
@@ -176,5 +243,28 @@ mod tests {
         assert!(late.fill().now_or_never().is_none(), "there is no room");
         held.pop();
         late.fill().await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn a_body_in_parts_arrives_whole_through_a_narrow_connection() {
+        let (end, other) = duplex(1000);
+        let sizes = [3, SHARED_PART, 0, SEPARATE_PART, 3 * WRITE_SIZE, 7].into_iter().chain([3000; 50]);
+        let parts = Vec::from_iter(sizes.zip(0..).map(|(size, byte)| Bytes::from(vec![byte; size])));
+        let request = |body| Frame::Request { id: 1, service: 2, body };
+        let write = async {
+            let mut writer = Writer::new(Box::new(end));
+            writer.feed_parts(&request(parts[0].clone()), &parts[1..]).await.unwrap();
+            writer.feed(&Frame::Ping).await.unwrap();
+            writer.flush().await.unwrap();
+        };
+        let read = async {
+            let mut reader = Reader::new(Box::new(other), Room::new());
+            let mut frames = Vec::new();
+            while reader.fill().await.is_ok() {
+                frames.extend(std::iter::from_fn(|| reader.buffered().unwrap()));
+            }
+            frames
+        };
+        assert!(tokio::join!(write, read).1 == [request(parts.concat().into()), Frame::Ping]);
     }
 }

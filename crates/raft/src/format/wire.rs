@@ -12,6 +12,7 @@ use openraft::EntryPayload;
 use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest, VoteRequest, VoteResponse};
 use slotcast_base::id::{GroupId, MemberId};
 use slotcast_base::log_clock::LogTime;
+use slotcast_net::bus::call::Body;
 
 use crate::format::encoding::{
     Malformed, counted, existing_log_id, log_id, membership, put_log_id, put_membership, put_snapshot_meta,
@@ -43,6 +44,10 @@ pub const NORMAL: u8 = 1;
 pub const MEMBERSHIP: u8 = 2;
 /// Bytes an encoded entry has at least: term, index, kind.
 const MIN_ENTRY: usize = 17;
+/// Bytes that an append has besides its entries, at most.
+const MESSAGE_HEAD: usize = 128;
+/// A payload that is at least so long is not copied into its message.
+const SHARED_PAYLOAD: usize = 1 << 10;
 
 /// A message.
 #[derive(Debug)]
@@ -158,9 +163,17 @@ pub struct Address {
     pub member: MemberId,
 }
 
-/// A message as bytes.
-pub fn encode(to: Address, message: &Message) -> Bytes {
-    let mut out = BytesMut::with_capacity(64 + size_hint(message));
+/// A message as bytes. Long payloads are shared with it, not copied.
+pub fn encode(to: Address, message: &Message) -> Body {
+    let mut out = BytesMut::with_capacity(MESSAGE_HEAD + copied_bytes(message));
+    let mut body = Body::default();
+    let mut share = |out: &mut BytesMut, payload: &Bytes| {
+        if payload.len() < SHARED_PAYLOAD {
+            return out.put_slice(payload);
+        }
+        body.push(out.split().freeze());
+        body.push(payload.clone());
+    };
     let mut head = |kind: u8| {
         out.put_u8(kind);
         out.put_u32(to.group.0);
@@ -174,7 +187,7 @@ pub fn encode(to: Address, message: &Message) -> Bytes {
                 put_echo(&mut out, *echo);
                 out.put_u64(*reached);
             }
-            put_append(&mut out, request);
+            put_append(&mut out, request, &mut share);
             time.iter().for_each(|time| out.put_u64(time.0));
         }
         Message::Vote(request) => {
@@ -212,7 +225,7 @@ pub fn encode(to: Address, message: &Message) -> Bytes {
             head(SNAPSHOT_CHUNK);
             put_transfer(&mut out, *transfer);
             out.put_u32(*number);
-            out.put_slice(chunk);
+            share(&mut out, chunk);
         }
         Message::SnapshotEnd { transfer, chunks, vote, meta } => {
             head(SNAPSHOT_END);
@@ -222,19 +235,18 @@ pub fn encode(to: Address, message: &Message) -> Bytes {
             put_snapshot_meta(&mut out, meta);
         }
     }
-    out.freeze()
+    body.push(out.freeze());
+    body
 }
 
-fn size_hint(message: &Message) -> usize {
-    match message {
-        Message::Append { request, .. } => request.entries.iter().map(|entry| 32 + payload_len(entry)).sum(),
-        Message::SnapshotChunk { chunk, .. } => chunk.len(),
-        _ => 64,
-    }
-}
-
-fn payload_len(entry: &Entry) -> usize {
-    if let EntryPayload::Normal(proposal) = &entry.payload { proposal.bytes.len() } else { 0 }
+/// About how many bytes a message has behind its head, without the payloads that it shares.
+fn copied_bytes(message: &Message) -> usize {
+    let Message::Append { request, .. } = message else { return 0 };
+    let copied = |entry: &Entry| match &entry.payload {
+        EntryPayload::Normal(proposal) if proposal.bytes.len() < SHARED_PAYLOAD => proposal.bytes.len(),
+        _ => 0,
+    };
+    request.entries.iter().map(|entry| MIN_ENTRY + size_of::<u32>() + copied(entry)).sum()
 }
 
 /// A message out of bytes.
@@ -316,7 +328,7 @@ pub fn encode_answer(answer: &Answer) -> Bytes {
         }
         Answer::Fetched(request) => {
             out.put_u8(10);
-            put_append(&mut out, request);
+            put_append(&mut out, request, |out, payload| out.put_slice(payload));
         }
         Answer::Refused(why) => {
             out.put_u8(7);
@@ -389,7 +401,11 @@ pub fn decode_answer(mut input: Bytes) -> Result<Answer, Malformed> {
     })
 }
 
-fn put_append(out: &mut BytesMut, request: &AppendEntriesRequest<TypeConfig>) {
+fn put_append(
+    out: &mut BytesMut,
+    request: &AppendEntriesRequest<TypeConfig>,
+    mut put_payload: impl FnMut(&mut BytesMut, &Bytes),
+) {
     put_vote(out, &request.vote);
     put_log_id(out, request.prev_log_id.as_ref());
     put_log_id(out, request.leader_commit.as_ref());
@@ -402,7 +418,7 @@ fn put_append(out: &mut BytesMut, request: &AppendEntriesRequest<TypeConfig>) {
             EntryPayload::Normal(proposal) => {
                 out.put_u8(NORMAL);
                 out.put_u32(proposal.bytes.len() as u32);
-                out.put_slice(&proposal.bytes);
+                put_payload(out, &proposal.bytes);
             }
             EntryPayload::Membership(membership) => {
                 out.put_u8(MEMBERSHIP);
@@ -463,6 +479,11 @@ mod tests {
     use slotcast_base::id::NodeId;
 
     use super::*;
+
+    fn joined(to: Address, message: &Message) -> Bytes {
+        let Body { first, rest } = encode(to, message);
+        [first].into_iter().chain(rest).flatten().collect()
+    }
     use crate::runtime::types::{LogId, Membership, StoredMembership};
     use crate::state::Member;
 
@@ -484,7 +505,7 @@ mod tests {
     }
 
     fn there_and_back(message: &Message) -> String {
-        let (to, message) = decode(encode(TO, message)).unwrap();
+        let (to, message) = decode(joined(TO, message)).unwrap();
         assert_eq!(to, TO);
         format!("{message:?}")
     }
@@ -572,7 +593,7 @@ mod tests {
         let vote = Vote::new_committed(5, 2);
         let request =
             AppendEntriesRequest { vote, prev_log_id: None, entries, leader_commit: Some(id(4, 4)) };
-        let bytes = encode(TO, &Message::Append { request, under_lease: None, time: None });
+        let bytes = joined(TO, &Message::Append { request, under_lease: None, time: None });
         for length in 0..bytes.len() {
             assert!(decode(bytes.slice(..length)).is_err(), "cut at {length}");
         }
@@ -590,7 +611,7 @@ mod tests {
             let request = AppendEntriesRequest {
                 vote: Vote::new_committed(1, 1), prev_log_id: None, entries: vec![], leader_commit: None,
             };
-            let mut bytes = encode(TO, &Message::Append { request, under_lease: None, time: None }).to_vec();
+            let mut bytes = joined(TO, &Message::Append { request, under_lease: None, time: None }).to_vec();
             let at = bytes.len() - 4;
             bytes[at..].copy_from_slice(&count.to_be_bytes());
             bytes.extend_from_slice(&rest);

@@ -141,7 +141,7 @@ impl Inside {
                 if let Message::Vote(request) | Message::PreVote(request) = &message
                     && asks_for_end(request) =>
             {
-                self.tell_end(message).await
+                Box::pin(self.tell_end(message)).await
             }
             // So a round of an election lasts for as long as its syncs do, whichever disk is slow.
             false if matches!(message, Message::PreVote(_)) && !self.log.pending.has_kept(None) => {
@@ -149,7 +149,7 @@ impl Inside {
             }
             false if let Message::Fetch(after) = message => Box::pin(self.answer_fetch(after)).await,
             false if let Message::Continues(id) = message => {
-                match if self.leads() { self.continues(id).await } else { None } {
+                match if self.leads() { Box::pin(self.continues(id)).await } else { None } {
                     Some(continues) => Answer::Continues(continues),
                     None => Answer::Refused("this member does not lead".into()),
                 }
@@ -158,12 +158,12 @@ impl Inside {
                 Answer::LastChange(*self.raft.metrics().borrow_watched().membership_config.log_id())
             }
             false if let Message::Flush(index) = message => {
-                match timeout(FLUSH_TIMEOUT, self.log.is_on_disk(index)).await {
+                match Box::pin(timeout(FLUSH_TIMEOUT, self.log.is_on_disk(index))).await {
                     Ok(true) => Answer::Accepted,
                     _ => Answer::Refused("that is not on this disk".into()),
                 }
             }
-            false if let Message::Leave(member) = message => match self.spares(member).await {
+            false if let Message::Leave(member) = message => match Box::pin(self.spares(member)).await {
                 true => Answer::Accepted,
                 false => Answer::Refused("the others lack some of the log".into()),
             },

@@ -144,8 +144,8 @@ impl Client {
     pub fn submit(&self, lane: Lane, message: &Message) -> (PendingAnswer, usize) {
         let to = Address { group: self.outside.group, member: self.target };
         let body = wire::encode(to, message);
-        let length = body.len();
-        (self.outside.bus.submit(self.peer, lane, RAFT_SERVICE, body), length)
+        let length = body.size();
+        (self.outside.bus.submit_parts(self.peer, lane, RAFT_SERVICE, body), length)
     }
 
     /// Whether clients wait for the other member.

@@ -153,20 +153,22 @@ impl Inbox {
         }
     }
 
-    /// Answers a message.
+    /// Answers a message. All but appends are boxed, or each append would carry their room around.
     pub async fn answer(&self, receiver: Receiver<'_>, message: Message) -> Answer {
         let raft = receiver.raft;
         let answered = match message {
             Message::Append { request, under_lease, time } => {
                 self.append(receiver, request, under_lease, time).await
             }
-            Message::Vote(request) => receiver.vote(request).await,
-            Message::PreVote(request) => raft.pre_vote(request).await.map(Answer::Vote).map_err(stopped),
+            Message::Vote(request) => Box::pin(receiver.vote(request)).await,
+            Message::PreVote(request) => {
+                Box::pin(raft.pre_vote(request)).await.map(Answer::Vote).map_err(stopped)
+            }
             Message::Flush(_) | Message::LastChange => Err("a question for the log".into()),
             Message::Leave(_) | Message::Continues(_) | Message::Fetch(_) => {
                 Err("a question for the leader".into())
             }
-            Message::Transfer(request) => match raft.handle_transfer_leader(request).await {
+            Message::Transfer(request) => match Box::pin(raft.handle_transfer_leader(request)).await {
                 Ok(Ok(())) => Ok(Answer::Accepted),
                 Ok(Err(error)) => Err(error.to_string()),
                 Err(error) => Err(error.to_string()),
@@ -178,13 +180,13 @@ impl Inbox {
                 Err(DISK_LAGS.into())
             }
             Message::SnapshotChunk { transfer, number, chunk } => {
-                self.take_chunk(transfer, number, chunk).await.map(|covered| {
+                Box::pin(self.take_chunk(transfer, number, chunk)).await.map(|covered| {
                     covered.into_iter().for_each(|covered| receiver.make_room(transfer.0, covered));
                     Answer::Accepted
                 })
             }
             Message::SnapshotEnd { transfer, chunks, vote, meta } => match self.complete(transfer, chunks) {
-                Ok(complete) => self.install(receiver, vote, meta, complete).await,
+                Ok(complete) => Box::pin(self.install(receiver, vote, meta, complete)).await,
                 Err(error) => Err(error),
             },
         };

@@ -11,8 +11,8 @@
 //! that quorum, so it gets what has gathered in the same moment, in one request. As soon as an answer of its own comes in time,
 //! because another follower is slow or gone, it gets each entry at once again. So it does while clients wait for more than a quorum.
 //!
-//! The moment is longer for a follower that no client reads. That also hears of commits only once in a moment, and so applies many
-//! entries at a time.
+//! The moment is longer for a follower that no client reads, but ends when the log stops committing. Such a follower also hears of
+//! commits less often, and so applies many entries at a time.
 //!
 //! Nothing is held back from a follower whose own clients wait for it, but a commit that the leader has not [applied](Client::capped).
 
@@ -32,6 +32,7 @@ use tokio::time::Instant;
 use crate::format::wire::{Answer, Appended};
 use crate::rpc::client::{Client, RpcResult, understood, unreachable};
 use crate::runtime::types::{LogId, TypeConfig};
+use crate::storage::retention::MAX_UNSENT;
 
 /// Append requests under way to one follower.
 const WINDOW: usize = 8;
@@ -43,8 +44,12 @@ pub const APPEND_TIMEOUT: Duration = Duration::from_secs(3);
 /// A follower learns of a commit at most so much later than it could, and so do those who read or track keys there.
 /// The timer rounds up to the next millisecond.
 const HOLD: Duration = Duration::from_millis(1);
-/// The same where nobody does. A write waits as long when a follower of its quorum falls silent.
+/// The same where nobody does.
 const UNREAD_HOLD: Duration = Duration::from_millis(5);
+/// Entries gather for so long for a follower that is neither read nor needed, while the others commit them.
+const SPARE_HOLD: Duration = Duration::from_millis(20);
+/// Between two looks whether they do. A write waits for two of them when a follower of its quorum falls silent.
+const SPARE_LOOK: Duration = Duration::from_millis(2);
 
 /// Append requests on their way and their answers, in order.
 pub struct Pipeline<'s, S> {
@@ -68,6 +73,8 @@ pub struct Pipeline<'s, S> {
     has_backlog: bool,
     /// By its last answer no client reads its replica.
     is_unread: bool,
+    /// When the log was last looked at during a pause, and its commit then.
+    looked: (Instant, u64),
     hold: Alarm,
     idle: Alarm,
 }
@@ -97,6 +104,7 @@ impl<'s, S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Pipeline<'s
             is_spare: false,
             has_backlog: false,
             is_unread: false,
+            looked: (Instant::now(), 0),
             hold: Alarm::default(),
             idle: Alarm::default(),
         }
@@ -110,8 +118,8 @@ impl<'s, S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Pipeline<'s
             && !self.has_backlog
             && !self.client.outside.is_awaited.load(Ordering::Relaxed)
             && !self.client.is_hurried();
-        let until = self.sent_at + self.moment();
-        if pauses && Instant::now() < until && self.hold.poll(until, context).is_pending() {
+        if pauses && self.next_look(Instant::now()).is_some_and(|at| self.hold.poll(at, context).is_pending())
+        {
             return Ok(());
         }
         while self.has_room()
@@ -136,6 +144,27 @@ impl<'s, S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Pipeline<'s
             self.send(request)?;
         }
         Ok(())
+    }
+
+    /// Until when a spare follower's pause lasts at least; `None`: it is over.
+    fn next_look(&mut self, now: Instant) -> Option<Instant> {
+        if now < self.sent_at + HOLD {
+            return Some(self.sent_at + HOLD);
+        }
+        let end = self.sent_at + SPARE_HOLD;
+        if !self.is_unread || now >= end {
+            return None;
+        }
+        if now >= self.looked.0 + SPARE_LOOK {
+            let log = self.client.outside.log.get()?;
+            let committed = index_of(log.committed());
+            // Memory keeps only so much for a follower, and the next look is some writes away.
+            if committed == self.looked.1 || log.is_backlog_over(index_of(self.last), MAX_UNSENT / 2) {
+                return None;
+            }
+            self.looked = (now, committed);
+        }
+        Some(end.min(self.looked.0 + SPARE_LOOK))
     }
 
     fn has_room(&self) -> bool {

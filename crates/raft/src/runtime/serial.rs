@@ -10,6 +10,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use slotcast_event_loop::class::Class;
 use slotcast_event_loop::spawn_joined;
+use slotcast_event_loop::stage::Stage;
 use tokio::task::JoinHandle;
 
 tokio::task_local! {
@@ -19,22 +20,18 @@ tokio::task_local! {
 
 /// One member's lock, and the class of openraft's tasks for it.
 #[derive(Clone)]
-pub struct Serial(Arc<Mutex<()>>, Class);
+pub struct Serial(Arc<Mutex<Stage>>, Class);
 
 impl Serial {
     /// For a new member.
-    pub fn new(class: Class) -> Serial {
-        Serial(Arc::default(), class)
+    pub fn new(class: Class, stage: Stage) -> Serial {
+        Serial(Arc::new(Mutex::new(stage)), class)
     }
 
     /// Makes a future one of the member's. It must not poll another such future.
     pub async fn run<F: Future>(self, future: F) -> F::Output {
         let mut future = pin!(CURRENT.scope(self.clone(), future));
-        poll_fn(|context| {
-            let _alone = self.0.lock();
-            future.as_mut().poll(context)
-        })
-        .await
+        poll_fn(|context| self.0.lock().measure(|| future.as_mut().poll(context))).await
     }
 }
 

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use openraft::EntryPayload;
 use parking_lot::Mutex;
 use slotcast_base::id::{GroupId, MemberId};
+use slotcast_event_loop::stage::Stage;
 use tokio::sync::Notify;
 
 use crate::format::encoding::log_id_of;
@@ -120,6 +121,8 @@ pub struct Applier {
     /// The machine has no state. The snapshot that it waits for will cover the entries that come meanwhile.
     is_vacant: bool,
     skips: (GroupId, Arc<Skips>),
+    /// What applying entries counts for.
+    pub stage: Stage,
 }
 
 impl Applier {
@@ -140,6 +143,7 @@ impl Applier {
             progress,
             contains_panics,
             is_vacant: false,
+            stage: Stage::named(format_args!("apply_{}", skips.0.0)),
             skips,
         };
         applier.arrive(meta.last_log_id);

@@ -25,11 +25,11 @@ pub enum Unreadable {
     Damaged(String),
 }
 
-/// The bytes of a file's record, after `number` others.
-pub fn encode(number: u32, kind: u8, body: &[u8]) -> Vec<u8> {
+/// What stands in front of the body of a file's record, after `number` others.
+pub fn head(number: u32, kind: u8, body: &[u8]) -> Vec<u8> {
     let length = body.len() as u32 + 1;
     let crc = checksum(number, length, kind, body);
-    [&length.to_le_bytes(), &crc.to_le_bytes(), &[kind][..], body].concat()
+    [&length.to_le_bytes(), &crc.to_le_bytes(), &[kind][..]].concat()
 }
 
 fn checksum(number: u32, length: u32, kind: u8, body: &[u8]) -> u32 {

@@ -19,7 +19,7 @@ const BYTES_PER_FINDABLE: u64 = 256;
 pub const PROMPT: Duration = Duration::from_secs(1);
 /// The log after a follower's snapshot stays until it has caught up, or has got none of it for so long.
 pub const CATCH_UP: Duration = Duration::from_secs(10);
-/// Bytes beyond its limit that a log keeps in memory for prompt followers: they are a few entries behind at any time.
+/// Bytes beyond its limit that a log keeps in memory for prompt followers: they are some milliseconds behind at any time.
 pub const MAX_UNSENT: usize = 4 << 20;
 /// Files that could go may stay while they take at most so many times `GroupOptions::log_bytes` ...
 const SPARE_FACTOR: u64 = 16;

@@ -25,7 +25,7 @@ use crate::wal::log::Wal;
 const START: Duration = Duration::from_secs(5);
 /// The log grows to so many times the snapshots of all members.
 const GROWTH: u64 = 2;
-/// Or to so many times, where there is room to spare.
+/// Where there is room to spare it grows to so many times, as far as that room goes, or else by their size once more.
 const SPARE_GROWTH: u64 = 8;
 /// But not beyond so many entries: a restart takes the longer the more they are.
 const SPARE_ENTRIES: u64 = 1 << 19;
@@ -90,9 +90,9 @@ impl Saving {
         self.release(inside, (wal, key), lacking, spare);
         let since = *self.since.get_or_insert_with(|| wal.written().saturating_sub(wal.behind(key)));
         let grown = wal.written().saturating_sub(since);
-        let roomy =
-            if uncovered_entries(inside) < SPARE_ENTRIES { (SPARE_GROWTH * snapshots).min(spare) } else { 0 };
-        let is_long = grown > usual.max(roomy);
+        let spare =
+            if uncovered_entries(inside) < SPARE_ENTRIES && now < self.busy.0 + QUIET.0 { spare } else { 0 };
+        let is_long = grown > longest(least as u64, snapshots, spare);
         // Not what is still there: a follower may hold files back that the newest snapshot covers already.
         let has_news = wal.since(key, self.covered.map_or(0, |covered| covered + 1)) > 0;
         // Short of room, the order of the members' snapshots matters, and one that does not fit would only fill the disk.
@@ -131,6 +131,13 @@ impl Saving {
             wal.release(key, upto);
         }
     }
+}
+
+/// Bytes of log after which a snapshot is written: `least` or more, on a node whose snapshots have so many bytes, with `spare` to spare.
+fn longest(least: u64, snapshots: u64, spare: u64) -> u64 {
+    let of_small = (SPARE_GROWTH * snapshots).min(spare);
+    let of_large = GROWTH * snapshots + snapshots.min(spare);
+    least.max(of_small).max(of_large)
 }
 
 /// Bytes of the disk that are free, and not set aside for the next snapshots.
@@ -177,5 +184,17 @@ pub async fn save_in_turn(inside: &Inside, grown: u64, demand: Demand, _turn: Se
             tracing::warn!("{group}: no snapshot could be written, so the log stays: {error}");
             false
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn spare_room_puts_snapshots_off_at_any_size() {
+        let snapshots = [1, 100, 200, 600, 4000];
+        assert_eq!(snapshots.map(|size| longest(64, size, 0)), [64, 200, 400, 1200, 8000]);
+        assert_eq!(snapshots.map(|size| longest(64, size, 1024)), [64, 800, 1024, 1800, 9024]);
     }
 }

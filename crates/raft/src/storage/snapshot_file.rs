@@ -484,11 +484,13 @@ impl Unfinished {
 
     fn append(&mut self, kind: u8, body: &[u8]) -> Result<(), SnapshotError> {
         let file = self.created()?;
-        let record = records::encode(self.records, kind, body);
-        let written = file.write_at(self.length, &record);
+        let head = records::head(self.records, kind, body);
+        let written = file
+            .write_at(self.length, &head)
+            .and_then(|()| file.write_at(self.length + head.len() as u64, body));
         self.records += 1;
-        self.length += record.len() as u64;
-        self.unsynced += record.len();
+        self.length += (head.len() + body.len()) as u64;
+        self.unsynced += head.len() + body.len();
         let synced = match self.unsynced {
             0..SYNC_EVERY => Ok(()),
             _ => {

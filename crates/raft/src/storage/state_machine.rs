@@ -120,8 +120,9 @@ impl RaftStateMachine<TypeConfig> for Adapter {
             self.progress.reach(last.log_id.index);
         }
         self.applier.post(move |applier| {
+            let stage = applier.stage.clone();
             for (entry, responder) in batch {
-                if applier.apply(entry).is_err() {
+                if stage.measure(|| applier.apply(entry)).is_err() {
                     break;
                 }
                 responder.into_iter().for_each(|responder| responder.send(()));

@@ -21,7 +21,7 @@ pub const STEP: u64 = 64 << 10;
 /// A segment is at most this part of the space that a node has, because the newest cannot be freed.
 const SEGMENT_PART: u64 = 32;
 const MIN_SEGMENT: u64 = 256 << 10;
-/// The room that a segment takes ahead is at most this part of it.
+/// The room that a segment takes ahead on a full disk is at most this part of it.
 const ROOM_PART: u64 = 16;
 
 /// The sizes of a log whose node has so many bytes for its files.

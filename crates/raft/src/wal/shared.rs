@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use parking_lot::Mutex;
 use slotcast_event_loop::class::Class;
 use slotcast_event_loop::spawn;
+use slotcast_event_loop::stage::Stage;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
@@ -39,6 +40,7 @@ pub struct Shared {
     pub closed: AtomicBool,
     /// Bytes that were free on the disk a moment ago; as many as there are numbers if that is not known.
     pub free: AtomicU64,
+    stage: Stage,
 }
 
 /// What those who append see of the log.
@@ -86,6 +88,7 @@ impl Shared {
             is_cramped: AtomicBool::new(false),
             closed: AtomicBool::new(false),
             free: AtomicU64::new(u64::MAX),
+            stage: Stage::named("log"),
         }
     }
 
@@ -137,7 +140,10 @@ impl Shared {
         };
         drop(front);
         let since = batch.since;
-        let buffer = writer.append(batch);
+        let had_much_unsynced = writer.has_much_unsynced();
+        writer.set_free(self.free.load(Ordering::Relaxed));
+        let buffer = self.stage.measure(|| writer.append(batch));
+        let is_sync_due = writer.has_much_unsynced() && !had_much_unsynced;
         let mut front = self.front.lock();
         front.queue.recycle(buffer);
         if !writer.is_full() || writer.awaits_sync() {
@@ -150,7 +156,7 @@ impl Shared {
         front.is_scheduled = front.queue.since().is_some();
         let way = if front.stopwatch.is_quick() { Way::Loop } else { Way::Aside };
         let next = front.is_scheduled.then_some(way);
-        if self.adopt(&mut front, &writer) || writer.awaits_sync() {
+        if self.adopt(&mut front, &writer) || writer.awaits_sync() || is_sync_due {
             self.wake.notify_one();
         }
         let told = writer.take_told();

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use smallvec::SmallVec;
 
-use crate::wal::disk::{Disk, DiskFile, is_shortage};
+use crate::wal::disk::{Disk, DiskFile};
 use crate::wal::flush::{Done, Flush, Told};
 use crate::wal::ledger::Ledger;
 use crate::wal::places::Places;
@@ -15,7 +15,7 @@ use crate::wal::queue::{Batch, StoredVote};
 use crate::wal::record::{HEAD, Kind, Record, encoded, set_marks};
 use crate::wal::scan::Found;
 use crate::wal::segment::{HEADER, Header, Position, name};
-use crate::wal::tail::Tail;
+use crate::wal::tail::{Tail, passes};
 use crate::wal::trust::Sync;
 use crate::wal::{Key, NODE};
 
@@ -26,7 +26,7 @@ pub struct Sizes {
     pub first: u64,
     /// ... up to this.
     pub longest: u64,
-    /// Room on the disk is taken in pieces of this size before it is needed; the last one is for votes.
+    /// Room on the disk is taken in pieces of at least this size before it is needed; the last one is for votes.
     pub room: u64,
 }
 
@@ -41,6 +41,10 @@ impl Sizes {
         (size * 4).min(self.longest)
     }
 }
+
+/// The log is synced after so many bytes, without waiting for the second to end. The kernel takes a millisecond of processor time for
+/// two megabytes, and requests wait for that where cores are few.
+const SYNC_BYTES: usize = 4 << 20;
 
 /// Suffix of a segment that is being prepared.
 pub const UNFINISHED: &str = ".new";
@@ -85,6 +89,8 @@ pub(in crate::wal) struct Writer {
     unsynced: Vec<Arc<dyn DiskFile>>,
     names_unsynced: bool,
     synced: Position,
+    /// Bytes that were written since the last sync began.
+    unflushed_bytes: usize,
     /// Batches that wait for room.
     held: VecDeque<Batch>,
     /// The next segment, zeroed, and its size.
@@ -112,7 +118,7 @@ impl Writer {
         let mut writer = Writer {
             disk,
             header,
-            tail: Tail::new(file.clone(), sizes.room),
+            tail: Tail::new(file.clone(), sizes.room, sizes.first),
             size: sizes.first,
             sizes,
             catalog: Arc::new(Mutex::new(Catalog { ledger, places, new_sizes: None, ends_segment: false })),
@@ -123,6 +129,7 @@ impl Writer {
             unsynced: Vec::new(),
             names_unsynced: true,
             synced: start,
+            unflushed_bytes: 0,
             held: VecDeque::new(),
             prepared: None,
             failed: None,
@@ -157,7 +164,7 @@ impl Writer {
                 put(Record::new(Kind::Doubt, *key, head.forgetful.into(), 1));
             }
         }
-        let mut tail = Tail::new(file, self.sizes.room);
+        let mut tail = Tail::new(file, self.sizes.room, size);
         tail.write(&buffer, false)?;
         // The header last: with it the segment vouches for all before it, but for whom it says to be in doubt.
         tail.file.write_at(0, &header.bytes())?;
@@ -296,6 +303,7 @@ impl Writer {
             return false;
         }
         self.note_records(&batch.bytes, at);
+        self.unflushed_bytes += batch.bytes.len();
         if batch.is_durable || self.header.sync == Sync::Always {
             self.waiting.extend(batch.done.drain(..));
         } else {
@@ -385,6 +393,7 @@ impl Writer {
         if self.failed.is_some() || has_all && !anyway {
             return None;
         }
+        self.unflushed_bytes = 0;
         let mut files = std::mem::take(&mut self.unsynced);
         files.push(self.tail.file.clone());
         let names = std::mem::take(&mut self.names_unsynced).then(|| self.disk.clone());
@@ -422,6 +431,16 @@ impl Writer {
         !self.waiting.is_empty()
     }
 
+    /// Tells it how many bytes are free on the disk.
+    pub fn set_free(&mut self, free: u64) {
+        self.tail.free = free;
+    }
+
+    /// Whether enough is written for the next sync to begin.
+    pub fn has_much_unsynced(&self) -> bool {
+        self.unflushed_bytes >= SYNC_BYTES
+    }
+
     /// Whether records wait for room.
     pub fn is_full(&self) -> bool {
         !self.held.is_empty()
@@ -439,9 +458,4 @@ fn places_of(found: &Found) -> Places {
         places.append(index, (segment, body - HEAD as u64));
     }
     places
-}
-
-/// Whether the same write may succeed later.
-fn passes(error: &io::Error) -> bool {
-    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) || is_shortage(error)
 }

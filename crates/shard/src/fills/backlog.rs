@@ -16,7 +16,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::fills::pending_writes::KeyHash;
-use crate::log::proposal::{put_request, put_selection};
+use crate::log::proposal::{header_len, put_request, put_selection};
 use crate::log::selection::Selection;
 
 /// A batch that nobody waits for leaves after so long. Timers add up to a millisecond.
@@ -77,8 +77,10 @@ pub struct Backlog {
 #[derive(Default)]
 struct State {
     open: Option<Batch>,
-    /// Those of the open batch.
-    units: Vec<u8>,
+    /// The entry that the open batch will be: room for its header, and the batch's units.
+    entry: Vec<u8>,
+    /// Bytes of the last entry, which the next is likely to have too.
+    last_bytes: usize,
     /// The batches that are proposed and have no outcome yet, oldest first, with their bytes.
     proposed: VecDeque<(BatchId, u64)>,
     keys: HashMap<KeyHash, BatchId>,
@@ -100,8 +102,10 @@ impl BacklogGuard<'_> {
 
     /// `None`: there is no room for it, or no pledge for its term.
     pub fn add(&mut self, fill: &Fill<'_>, pledge: impl FnOnce() -> Option<Pledge>) -> Option<Added> {
-        let (backlog, State { open, units, keys, .. }) = (self.backlog, &mut *self.state);
-        let (before, is_first) = (units.len(), open.is_none());
+        let backlog = self.backlog;
+        let State { open, entry, last_bytes, keys, .. } = &mut *self.state;
+        let before = entry.len().saturating_sub(header_len());
+        let is_first = open.is_none();
         if before + fill.request.len() > MAX_BATCH_BYTES
             || backlog.bytes() + fill.request.len() as u64 > MAX_BYTES
             || keys.len() >= MAX_FILLS
@@ -112,16 +116,19 @@ impl BacklogGuard<'_> {
             let pledge = pledge().filter(|pledge| pledge.term() == fill.term)?;
             let id = backlog.newest.fetch_add(1, Release) + 1;
             *open = Some(Batch { id, pledge, count: 0, due: Some(fill.now + GATHERING) });
+            entry.reserve_exact(*last_bytes + *last_bytes / 4 + fill.request.len());
+            entry.resize(header_len(), 0);
         }
         let batch = open.as_mut().filter(|batch| batch.pledge.term() == fill.term)?;
         batch.count += 1;
-        put_selection(fill.selection, units);
-        put_request(fill.request, units);
+        put_selection(fill.selection, entry);
+        put_request(fill.request, entry);
+        let after = entry.len() - header_len();
         keys.insert(fill.key, batch.id);
         let filter = backlog.filter.get_or_init(|| Box::new([const { AtomicU64::new(0) }; FILTER_CELLS]));
         filter[cell_of(fill.key)].store(batch.id, Release);
-        backlog.bytes.store(backlog.bytes() + (units.len() - before) as u64, Relaxed);
-        Some(Added { batch: batch.id, is_first, is_full: before < FULL_BYTES && units.len() >= FULL_BYTES })
+        backlog.bytes.store(backlog.bytes() + (after - before) as u64, Relaxed);
+        Some(Added { batch: batch.id, is_first, is_full: before < FULL_BYTES && after >= FULL_BYTES })
     }
 }
 
@@ -205,13 +212,19 @@ impl Backlog {
         self.state.lock().open.as_mut().is_some_and(|batch| batch.id == id && batch.due.take().is_some())
     }
 
-    /// Moves the open batch's units into an entry, with room for `more` bytes. Its outcome must be told to [`Backlog::settle`].
-    pub(crate) fn seal(&self, entry: &mut Vec<u8>, more: usize) -> Option<Batch> {
-        let State { open, units, proposed, .. } = &mut *self.state.lock();
-        let batch = open.take()?;
-        proposed.push_back((batch.id, units.len() as u64));
-        entry.reserve_exact(units.len() + more);
-        entry.append(units);
+    /// Makes a header the entry of the open batch, with room for `more` bytes. Its outcome must be told to [`Backlog::settle`].
+    pub(crate) fn seal(&self, header: &mut Vec<u8>, more: usize) -> Option<Batch> {
+        let mut state = self.state.lock();
+        let batch = state.open.take()?;
+        let mut entry = std::mem::take(&mut state.entry);
+        state.proposed.push_back((batch.id, (entry.len() - header_len()) as u64));
+        state.last_bytes = entry.len();
+        drop(state);
+        entry.splice(..header_len(), header.drain(..));
+        entry.reserve_exact(more);
+        // The log keeps the entry, and counts only its length.
+        entry.shrink_to(entry.len() + more);
+        *header = entry;
         Some(batch)
     }
 

@@ -25,6 +25,7 @@ use slotcast_base::log_clock::LogTime;
 use slotcast_base::time::Alarm;
 use slotcast_event_loop::class::Class;
 use slotcast_event_loop::spawn;
+use slotcast_event_loop::stage::Stage;
 use slotcast_raft::group::Group;
 use slotcast_raft::machine::Local;
 use slotcast_raft::proposal::{Outcome, Proposal};
@@ -192,6 +193,7 @@ impl Proposer {
             for_parts: 0,
         });
         let news = Arc::new(Notify::new());
+        let stage = Stage::named(format_args!("propose_{}", group.id().0));
         let this = Arc::new(Self {
             lease: group.lease(),
             group,
@@ -205,7 +207,7 @@ impl Proposer {
             news: news.clone(),
             rehearser: OnceLock::new(),
         });
-        spawn(Class::Batch, propose_when_due(Arc::downgrade(&this), news));
+        spawn(Class::Batch, stage.measure_polls(propose_when_due(Arc::downgrade(&this), news)));
         this
     }
 
