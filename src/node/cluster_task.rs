@@ -65,6 +65,8 @@ pub struct ClusterTask {
     pub changes: mpsc::Sender<Proposed>,
     /// Takes a region that is to go on alone.
     pub takeovers: mpsc::Sender<Takeover>,
+    /// For work on shards that takes long.
+    pub workers: Workers,
     stop: mpsc::Sender<Stop>,
 }
 
@@ -86,7 +88,8 @@ impl ClusterTask {
         let (started, running) = oneshot::channel();
         let (catching_up, caught_up) = watch::channel(None);
         let (config, mut hosted) = (config.clone(), hosted.clone());
-        hosted.workers = workers(reactor.clone());
+        let workers = workers(reactor.clone());
+        hosted.workers = workers.clone();
         let wanted = Wanted { started, catching_up, wishes, proposals, partings, stopping };
         let transport = transport(&config, certificates);
         spawn(Class::Control, live(config, hosted, transport, wanted));
@@ -105,6 +108,7 @@ impl ClusterTask {
             homes,
             changes,
             takeovers,
+            workers,
             stop,
         })
     }

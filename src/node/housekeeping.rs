@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use slotcast_base::share;
 use slotcast_config::setting::OutputLimit;
+use slotcast_event_loop::stage::Stage;
 use slotcast_keyspace::memory::totals::Usage;
 use slotcast_keyspace::reclaim::uses::Counting;
 use slotcast_session::context::Context;
@@ -34,7 +35,9 @@ pub async fn keep(server: Arc<Server>) {
     let started = Instant::now();
     let (mut clients_seen, mut looked) = (started, started);
     let mut warned_of = None;
+    let stage = Stage::named("main");
     loop {
+        stage.note_thread();
         let interval = server.context.config.live().upkeep_interval();
         tokio::select! {
             () = tokio::time::sleep(interval) => {}

@@ -290,7 +290,8 @@ fn check_health(server: &Arc<Server>, cluster: Option<&ClusterTask>) -> Result<(
 /// Starts expiry, eviction and defragmentation. On a single node each thread that may set deadlines may have to help with expiry too.
 fn keep_memory(server: &Arc<Server>, cluster: Option<&ClusterTask>) -> Result<(), String> {
     let (bus, behind) = (cluster.map(|cluster| cluster.bus.clone()), Arc::new(Notify::new()));
-    tokio::spawn(reclaimer::reclaim(server.clone(), bus.clone(), behind.clone()));
+    let workers = cluster.map(|cluster| cluster.workers.clone()).unwrap_or_default();
+    tokio::spawn(reclaimer::reclaim(server.clone(), bus.clone(), workers, behind.clone()));
     match bus {
         Some(bus) => drop(tokio::spawn(hot_keys::share(server.clone(), bus))),
         None => (0..server.context.config.startup.threads())

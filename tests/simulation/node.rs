@@ -149,7 +149,12 @@ impl Node {
             tokio::spawn(async move { migrate(&mover, &hosted, config).await });
             server.follow_memory_settings();
             tokio::spawn(keep(server.clone()));
-            tokio::spawn(reclaim(server.clone(), Some(cluster.bus().clone()), Arc::default()));
+            tokio::spawn(reclaim(
+                server.clone(),
+                Some(cluster.bus().clone()),
+                Default::default(),
+                Arc::default(),
+            ));
             tokio::spawn(share(server.clone(), cluster.bus().clone()));
             io::Result::Ok((cluster, server, start))
         });

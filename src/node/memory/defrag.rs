@@ -26,7 +26,7 @@ use slotcast_session::shared::allocator::{Allocator, Slabs, flush_thread_cache, 
 use tokio::runtime::Handle;
 use tracing::{debug, warn};
 
-use crate::node::memory::defrag::pace::{Backoff, Outcome, effort, effort_bounds, rest};
+use crate::node::memory::defrag::pace::{Backoff, Outcome, Turnover, effort, effort_bounds, rest};
 use crate::node::memory::defrag::sparse::Sparse;
 use crate::node::memory::defrag::tables::Tables;
 
@@ -65,6 +65,7 @@ pub fn start(context: Arc<Context>) -> Result<(), String> {
             housekeeping,
             started,
             backoff: Backoff::default(),
+            turnover: Turnover::default(),
             tables,
             last_look: None,
         }
@@ -80,6 +81,7 @@ struct Defrag {
     housekeeping: Handle,
     started: Instant,
     backoff: Backoff,
+    turnover: Turnover,
     tables: Tables,
     /// When no pass was due, and at what usage.
     last_look: Option<(Duration, Usage)>,
@@ -131,7 +133,9 @@ impl Defrag {
         let count = || keyspaces.iter().map(|keyspace| keyspace.table_slack()).sum::<u64>();
         let slack = self.tables.slack(usage, now, count);
         let before = Allocator::read();
-        let waste = self.backoff.closable(before.gaps(), now) + slack;
+        let evicted = self.context.metrics.evicted_keys.count();
+        let passing = self.turnover.gaps(evicted, before.allocated, now);
+        let waste = self.backoff.closable(before.gaps(), now).saturating_sub(passing) + slack;
         let Some(effort) = effort(&live, waste, before.allocated) else {
             self.last_look = Some((now, usage));
             return false;

@@ -7,9 +7,13 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use futures::FutureExt;
-use slotcast_keyspace::reclaim::eviction::{Choice, Coldness, Policy, Victim};
+use futures::future::BoxFuture;
+use parking_lot::Mutex;
+use slotcast_event_loop::stage::Stage;
+use slotcast_keyspace::reclaim::eviction::{Choice, Coldness, Policy};
 use slotcast_keyspace::reclaim::expiry::{Lapsed, lapsed};
 use slotcast_keyspace::reclaim::sample::Sampler;
+use slotcast_raft::workers::Workers;
 use slotcast_shard::Shard;
 use slotcast_shard::asker::PieceReply;
 use tokio::sync::oneshot;
@@ -21,6 +25,8 @@ pub const EXPIRED_AT_ONCE: usize = 512;
 const MAX_EXPIRED: usize = 1 << 15;
 /// After a removal that was not applied. A replica that is losing its lead refuses each at once, and each costs a new sweep.
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
+/// Before the next choice of victims, after one that removed nothing.
+const FRUITLESS_PAUSE: Duration = Duration::from_millis(1);
 
 /// A keyspace's part of an eviction.
 #[derive(Clone, Copy, Debug, Default)]
@@ -31,16 +37,43 @@ pub struct Quota {
     pub share: f64,
 }
 
+/// What a keyspace is to evict.
+#[derive(Clone, Copy)]
+pub struct Eviction {
+    pub policy: Policy,
+    pub quota: Quota,
+    /// `maxmemory-samples`.
+    pub samples: usize,
+}
+
+/// What has become of a removal.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Outcome {
+    Applied,
+    Failed,
+    /// Scripts have reserved all its keys.
+    Spared,
+    /// No victim was found.
+    NoKeys,
+}
+
 /// What is remembered of the keyspace while this node leads it.
 pub struct Led {
     /// Its shard, or database.
     pub shard: Arc<Shard>,
     since: Instant,
     sampler: Sampler,
-    /// The answer to its removal, and when that was begun.
-    under_way: Option<(oneshot::Receiver<PieceReply>, Instant)>,
+    /// The worker's that chooses victims.
+    victim_sampler: Arc<Mutex<Sampler>>,
+    stage: Stage,
+    /// The end of its removal, and when that was begun.
+    under_way: Option<(BoxFuture<'static, Outcome>, Instant)>,
+    has_removed: bool,
     /// See [`RETRY_PAUSE`].
     paused_until: Option<Instant>,
+    /// See [`FRUITLESS_PAUSE`].
+    chooses_from: Option<Instant>,
+    is_fruitless: bool,
     /// What was found last; the keys are still to be removed.
     lapsed: Lapsed,
     /// The keys that it was to have after that.
@@ -50,19 +83,38 @@ pub struct Led {
 impl Led {
     /// From `now` on.
     pub fn new(shard: Arc<Shard>, now: Instant) -> Self {
-        let (sampler, under_way, paused_until, lapsed, left) = Default::default();
-        Self { shard, since: now, sampler, under_way, paused_until, lapsed, left }
+        Self {
+            stage: Stage::named(format_args!("evict_{}", shard.id.0)),
+            shard,
+            since: now,
+            sampler: Sampler::default(),
+            victim_sampler: Arc::default(),
+            under_way: None,
+            has_removed: false,
+            paused_until: None,
+            chooses_from: None,
+            is_fruitless: false,
+            lapsed: Lapsed::default(),
+            left: 0,
+        }
     }
 
     /// Ready when its removal has come back, with the time it took. If it was not applied, the keys that it named have to be found
     /// again.
     pub fn poll_removal(&mut self, task: &mut Context<'_>) -> Poll<Duration> {
-        let Some((ref mut answer, begun)) = self.under_way else { return Poll::Pending };
-        let (answer, took) = (ready!(answer.poll_unpin(task)), begun.elapsed());
+        let Some((ref mut outcome, begun)) = self.under_way else { return Poll::Pending };
+        let outcome = ready!(outcome.poll_unpin(task));
+        let took = begun.elapsed();
         self.under_way = None;
-        if !matches!(answer, Ok(PieceReply::Applied { .. })) {
-            self.shard.keyspace.deadlines.outdate();
-            self.paused_until = Some(begun + took + RETRY_PAUSE);
+        self.has_removed |= outcome != Outcome::NoKeys;
+        self.is_fruitless = outcome == Outcome::NoKeys;
+        match outcome {
+            Outcome::Applied => {}
+            Outcome::Failed => {
+                self.shard.keyspace.deadlines.outdate();
+                self.paused_until = Some(begun + took + RETRY_PAUSE);
+            }
+            Outcome::Spared | Outcome::NoKeys => self.chooses_from = Some(begun + took + FRUITLESS_PAUSE),
         }
         Poll::Ready(took)
     }
@@ -70,6 +122,12 @@ impl Led {
     /// Ends a pause whose time is over.
     pub fn resume(&mut self, now: Instant) {
         self.paused_until.take_if(|until| *until <= now);
+        self.chooses_from.take_if(|from| *from <= now);
+    }
+
+    /// Whether a choice has found no victims since its [coldness](Self::coldness) was sampled.
+    pub fn is_fruitless(&self) -> bool {
+        self.is_fruitless
     }
 
     /// Whether a removal is under way, or has just failed.
@@ -101,35 +159,71 @@ impl Led {
         self.lapsed.keys.len() as u64 * usage.bytes_per_key()
     }
 
-    /// Chooses keys to evict. A quota of less than a key is one key now and then: or the shard with the warmest keys would lose
+    /// Whether a quota is worth a choice now. Less than a key is one key now and then: or the shard with the warmest keys would lose
     /// one each time.
-    pub fn victims(&mut self, policy: Policy, quota: Quota, samples: usize) -> Vec<Victim> {
+    fn evicts(&self, quota: Quota) -> bool {
         let chance = (quota.bytes / self.shard.keyspace.usage().bytes_per_key() as f64).max(quota.share);
-        if self.is_busy() || quota.bytes <= 0.0 || self.shard.stamp.seed() as f64 > chance * u64::MAX as f64 {
-            return Vec::new();
-        }
-        self.choose(policy, |choice, sampler| choice.victims(sampler, quota.bytes.ceil() as u64, samples))
+        let may_choose = !self.is_busy() && self.chooses_from.is_none();
+        may_choose && quota.bytes > 0.0 && self.shard.stamp.seed() as f64 <= chance * u64::MAX as f64
     }
 
-    /// Removes the expired keys that were found, and these; whether there were any.
-    pub fn remove(&mut self, victims: &[Victim]) -> bool {
+    /// Begins to remove the expired keys that were found, and victims. In a cluster a worker chooses those, so that shards do not wait
+    /// for each other's choices.
+    pub fn remove(&mut self, eviction: Option<Eviction>, workers: &Workers) {
         let expired = std::mem::take(&mut self.lapsed.keys);
-        let has_any = !expired.is_empty() || !victims.is_empty();
-        if has_any {
-            self.under_way = self.shard.reclaim(&expired, victims).map(|answer| (answer, Instant::now()));
+        let eviction = eviction.filter(|eviction| self.evicts(eviction.quota));
+        if expired.is_empty() && eviction.is_none() {
+            return;
         }
-        has_any
+        let shard = self.shard.clone();
+        let sampler = self.victim_sampler.clone();
+        let stage = self.stage.clone();
+        let begin = move || {
+            let choose = |Eviction { policy, quota, samples }| {
+                let bytes = quota.bytes.ceil() as u64;
+                with_choice(&shard, policy, |choice| choice.victims(&mut sampler.lock(), bytes, samples))
+            };
+            let victims = stage.measure(|| eviction.map(choose)).unwrap_or_default();
+            (!expired.is_empty() || !victims.is_empty()).then(|| shard.reclaim(&expired, &victims))
+        };
+        if self.shard.proposer().is_none() || eviction.is_none() {
+            let Some(answer) = begin() else { return };
+            self.has_removed = true;
+            self.under_way = answer.map(|answer| (outcome_of(answer).boxed(), Instant::now()));
+            return;
+        }
+        let (tell, begun) = oneshot::channel();
+        workers.start(move || drop(tell.send(begin())));
+        let outcome = async move {
+            match begun.await {
+                Ok(Some(Some(answer))) => outcome_of(answer).await,
+                Ok(Some(None)) => Outcome::Spared,
+                Ok(None) => Outcome::NoKeys,
+                Err(_) => Outcome::Failed,
+            }
+        };
+        self.under_way = Some((outcome.boxed(), Instant::now()));
+    }
+
+    /// Whether it has found keys to remove since this was last asked.
+    pub fn take_has_removed(&mut self) -> bool {
+        std::mem::take(&mut self.has_removed)
     }
 
     /// How cold its keys are, by a sample of this size.
     pub fn coldness(&mut self, policy: Policy, size: usize, now: Instant) -> Coldness {
+        self.is_fruitless = false;
         let led_for = (now - self.since).as_millis() as u64;
-        self.choose(policy, |choice, sampler| choice.coldness(sampler, size, led_for))
+        with_choice(&self.shard, policy, |choice| choice.coldness(&mut self.sampler, size, led_for))
     }
+}
 
-    fn choose<R>(&mut self, policy: Policy, choose: impl FnOnce(Choice<'_>, &mut Sampler) -> R) -> R {
-        let Shard { keyspace, ownership, stamp, .. } = &*self.shard;
-        let serves = &|slot| ownership.serves(slot);
-        choose(Choice { keyspace, serves, policy, now: stamp.now(), seed: stamp.seed() }, &mut self.sampler)
-    }
+async fn outcome_of(answer: oneshot::Receiver<PieceReply>) -> Outcome {
+    if matches!(answer.await, Ok(PieceReply::Applied { .. })) { Outcome::Applied } else { Outcome::Failed }
+}
+
+fn with_choice<R>(shard: &Shard, policy: Policy, choose: impl FnOnce(Choice<'_>) -> R) -> R {
+    let Shard { keyspace, ownership, stamp, .. } = shard;
+    let serves = &|slot| ownership.serves(slot);
+    choose(Choice { keyspace, serves, policy, now: stamp.now(), seed: stamp.seed() })
 }

@@ -14,15 +14,16 @@ use slotcast_base::id::GroupId;
 use slotcast_base::metrics::latency::Event;
 use slotcast_config::setting::Live;
 use slotcast_keyspace::memory::totals::Usage;
-use slotcast_keyspace::reclaim::eviction::Policy;
+use slotcast_keyspace::reclaim::eviction::{Coldness, Policy};
 use slotcast_keyspace::reclaim::expiry::lapsed;
 use slotcast_net::bus::Bus;
+use slotcast_raft::workers::Workers;
 use slotcast_shard::Shard;
 use tokio::sync::Notify;
 use tokio::task::yield_now;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::node::memory::led::{EXPIRED_AT_ONCE, Led, Quota};
+use crate::node::memory::led::{EXPIRED_AT_ONCE, Eviction, Led, Quota};
 use crate::node::memory::survey::{Database, Survey};
 use crate::server::Server;
 use crate::server::memory::budget::{Fill, Replicas};
@@ -44,11 +45,37 @@ const WATCH: Duration = Duration::from_millis(2);
 /// Records that one survey samples in all, and in each keyspace at least and at most.
 const SURVEYED: (usize, usize, usize) = (2048, 32, 512);
 
+/// A sample serves later surveys too, until this part of the node's keys has been evicted or added, and for so long at most.
+const SAMPLE_LASTS: (u64, Duration) = (128, Duration::from_millis(100));
+
+/// What a sample of coldness depends on.
+#[derive(Clone, Copy)]
+struct Basis {
+    policy: Option<Policy>,
+    /// The node's keys, and its count of evicted ones.
+    keys: i64,
+    evicted: u64,
+    at: Instant,
+}
+
+impl Basis {
+    fn holds_for(self, later: Basis) -> bool {
+        let turnover = later.evicted.abs_diff(self.evicted) + later.keys.abs_diff(self.keys);
+        self.policy == later.policy
+            && turnover < self.keys.unsigned_abs() / SAMPLE_LASTS.0
+            && later.at < self.at + SAMPLE_LASTS.1
+    }
+}
+
 /// What the task remembers.
 struct Reclaimer {
     server: Arc<Server>,
+    workers: Workers,
     led: BTreeMap<Database, Led>,
     survey: Survey,
+    /// The last sample of the keyspaces in `led`.
+    coldness: BTreeMap<Database, Coldness>,
+    sampled: Option<Basis>,
     /// The node's count of evicted keys at the last look.
     evicted: u64,
     /// Until when expiry rests.
@@ -59,11 +86,23 @@ struct Reclaimer {
     caught_up: Instant,
 }
 
-/// Runs for ever. `bus`: to the other nodes, if there are any; `helpers`: woken when expiry is [behind](help_to_expire).
-pub async fn reclaim(server: Arc<Server>, bus: Option<Bus>, helpers: Arc<Notify>) {
+/// Runs for ever. `bus`: to the other nodes, if there are any; `workers` then choose victims; `helpers`: woken when expiry is
+/// [behind](help_to_expire).
+pub async fn reclaim(server: Arc<Server>, bus: Option<Bus>, workers: Workers, helpers: Arc<Notify>) {
     let (now, survey) = (Instant::now(), Survey::new(bus, &server.budget));
-    let (led, evicted, worked) = Default::default();
-    let mut this = Reclaimer { server, led, survey, evicted, rests: now, worked, caught_up: now };
+    let (led, coldness, evicted, worked) = Default::default();
+    let mut this = Reclaimer {
+        server,
+        workers,
+        led,
+        survey,
+        coldness,
+        sampled: None,
+        evicted,
+        rests: now,
+        worked,
+        caught_up: now,
+    };
     loop {
         let next = this.look(Instant::now());
         if this.caught_up.elapsed() > BEHIND {
@@ -184,19 +223,32 @@ impl Reclaimer {
     }
 
     fn make_survey(&mut self, replicas: Replicas<'_>, live: &Live, now: Instant) {
-        let (policy, size) = (
-            policy(live.maxmemory_policy),
-            (SURVEYED.0 / self.led.len().max(1)).clamp(SURVEYED.1, SURVEYED.2),
-        );
-        let coldness = self
-            .led
-            .iter_mut()
-            .filter_map(|(database, led)| Some((*database, led.coldness(policy?, size, now))));
-        self.survey.make((live.maxmemory, coldness.collect()), replicas, now);
+        let policy = policy(live.maxmemory_policy);
+        let keys = replicas
+            .shards
+            .values()
+            .flat_map(Shard::databases)
+            .map(|shard| shard.keyspace.usage().keys)
+            .sum();
+        let evicted = self.server.context.metrics.evicted_keys.count();
+        let basis = Basis { policy, keys, evicted, at: now };
+        let is_current = self.sampled.is_some_and(|sampled| sampled.holds_for(basis))
+            && self.coldness.keys().eq(self.led.keys())
+            && !self.led.values().any(Led::is_fruitless);
+        if !is_current {
+            let size = (SURVEYED.0 / self.led.len().max(1)).clamp(SURVEYED.1, SURVEYED.2);
+            let coldness = self
+                .led
+                .iter_mut()
+                .filter_map(|(database, led)| Some((*database, led.coldness(policy?, size, now))));
+            self.coldness = coldness.collect();
+            self.sampled = Some(basis);
+        }
+        self.survey.make((live.maxmemory, self.coldness.clone()), replicas, now);
     }
 
     /// Begins the removals: of the keys that were found expired, which take `expiring` bytes, and of as many others as the nodes
-    /// that are full need besides. The shards in which any began.
+    /// that are full need besides. The shards that have found any since the last look.
     fn remove(
         &mut self,
         eviction: Option<(Policy, &[Fill<'_>])>,
@@ -221,8 +273,9 @@ impl Reclaimer {
                 Quota { bytes: wanted(fill, database.0) as f64 * share, share }
             });
             let quota = quotas.max_by(|one, other| one.bytes.total_cmp(&other.bytes)).unwrap_or_default();
-            let victims = eviction.map(|(policy, _)| led.victims(policy, quota, live.maxmemory_samples));
-            removing.extend(led.remove(&victims.unwrap_or_default()).then_some(database.0));
+            let samples = live.maxmemory_samples;
+            led.remove(eviction.map(|(policy, _)| Eviction { policy, quota, samples }), &self.workers);
+            removing.extend(led.take_has_removed().then_some(database.0));
         }
         removing
     }

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 /// Blocks of these sizes are kept. Smaller ones are a line or two, and for larger ones the allocator costs little beside the copy.
-pub const SIZES: std::ops::RangeInclusive<usize> = 256..=16 << 10;
+pub const SIZES: std::ops::RangeInclusive<usize> = 256..=128 << 10;
 /// Bytes that one thread keeps, or all idle threads of a pool together. Beyond that all go back to the allocator: nobody has wanted their sizes.
 const MAX_BYTES: usize = 4 << 20;
 

@@ -29,7 +29,11 @@ struct Stripe {
 
 /// Counters that threads move without waiting for one another.
 #[derive(Default)]
-pub struct Totals([Stripe; STRIPES]);
+pub struct Totals {
+    stripes: [Stripe; STRIPES],
+    /// A bit for each stripe that was ever added to. Every write of a full cache takes sums, and as a rule one thread makes them all.
+    used: AtomicUsize,
+}
 
 /// A sum of the stripes (or, to [`Totals::add`], a difference).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -85,7 +89,11 @@ impl Sub for Usage {
 impl Totals {
     /// Adds a difference.
     pub fn add(&self, by: Usage) {
-        let stripe = &self.0[stripe_of_this_thread()];
+        let number = stripe_of_this_thread();
+        if self.used.load(Relaxed) & 1 << number == 0 {
+            self.used.fetch_or(1 << number, Relaxed);
+        }
+        let stripe = &self.stripes[number];
         for (counter, by) in
             [(&stripe.keys, by.keys), (&stripe.volatile, by.volatile), (&stripe.dated, by.dated)]
         {
@@ -108,7 +116,7 @@ impl Totals {
 
     /// The most bytes that growth has led to since the last call, less up to one [step](PEAK_STEP_BITS) for each stripe.
     pub fn take_peak(&self) -> i64 {
-        self.0.iter().map(|stripe| stripe.peak.swap(0, Relaxed)).fold(0, i64::max)
+        self.stripes.iter().map(|stripe| stripe.peak.swap(0, Relaxed)).fold(0, i64::max)
     }
 
     /// The sum over all threads.
@@ -119,7 +127,9 @@ impl Totals {
             volatile: stripe.volatile.load(Relaxed),
             dated: stripe.dated.load(Relaxed),
         };
-        self.0.iter().map(usage).fold(Usage::default(), Usage::add)
+        let used = self.used.load(Relaxed);
+        let stripes = self.stripes.iter().enumerate().filter(|(number, _)| used & 1 << number != 0);
+        stripes.map(|(_, stripe)| usage(stripe)).fold(Usage::default(), Usage::add)
     }
 
     /// The same, taken until it has the same number of keys twice: stripes that are read one by one may be of different moments.

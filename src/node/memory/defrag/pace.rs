@@ -13,6 +13,28 @@ const LEAST_GAIN: u64 = 1 << 20;
 const FIRST_RETRY: Duration = Duration::from_secs(10);
 const LONGEST_RETRY: Duration = Duration::from_secs(3600);
 
+/// A cache that evicts frees keys in batches, and the next writes fill their places. Up to this part of its memory is such gaps.
+const TURNOVER_PART: u64 = 64;
+/// A cache counts as evicting for so long after it has.
+const EVICTING: Duration = Duration::from_secs(2);
+
+/// Whether a cache is evicting.
+#[derive(Debug, Default)]
+pub struct Turnover {
+    evicted: u64,
+    until: Duration,
+}
+
+impl Turnover {
+    /// Bytes of gaps that writes will close by themselves, on a node that has evicted so many keys since its start.
+    pub fn gaps(&mut self, evicted: u64, allocated: u64, now: Duration) -> u64 {
+        if std::mem::replace(&mut self.evicted, evicted) < evicted {
+            self.until = now + EVICTING;
+        }
+        if now < self.until { allocated / TURNOVER_PART } else { 0 }
+    }
+}
+
 /// The least and the greatest percentage of a core. The directives take any number, but a pass has to both work and rest.
 pub fn effort_bounds(live: &Live) -> (u32, u32) {
     let most = live.active_defrag_cycle_max.clamp(1, 99);
@@ -101,6 +123,15 @@ mod tests {
             active_defrag_cycle_max: cycles.1,
             ..Live::default()
         }
+    }
+
+    #[test]
+    fn the_gaps_of_eviction_are_left_to_writes_until_it_ends() {
+        let mut turnover = Turnover::default();
+        let looks = [(0, 0), (5, 1), (5, 2), (9, 3), (9, 4), (9, 5)];
+        let gaps =
+            looks.map(|(evicted, second)| turnover.gaps(evicted, 640 * MB, Duration::from_secs(second)) / MB);
+        assert_eq!(gaps, [0, 10, 10, 10, 10, 0]);
     }
 
     #[test]
