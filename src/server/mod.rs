@@ -17,6 +17,7 @@ pub(crate) mod memory;
 pub mod push;
 pub(crate) mod recorder;
 pub(crate) mod script;
+pub(crate) mod split;
 pub(crate) mod wait;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -3,10 +3,13 @@
 //! Memory grows with what has arrived, never with what was only announced: it doubles, but not beyond the end of a
 //! request whose length is known, and what is no longer needed is given back.
 //!
-//! The requests of a [run](crate::server::dispatch::piece) go to several shards at once, and some may have to be routed again.
+//! The requests of a [run](crate::server::dispatch::gather) go to several shards at once, and some may have to be routed again.
 //! Those behind them that are executed already stay here, with their replies, until their turn comes.
 
 use std::ops::{Deref, Range};
+
+use crate::server::script::caller::Postponed;
+use crate::server::split::PartReplies;
 
 /// Bytes that may stay free behind a request: the next read needs no further memory.
 const ROOM: usize = 64 << 10;
@@ -22,11 +25,23 @@ pub struct Input {
 }
 
 /// Consecutive requests that were executed before their turn.
+#[derive(Default)]
 pub struct Early {
     /// Their place in the input.
     pub requests: Range<usize>,
     /// Their replies.
     pub replies: Vec<u8>,
+    /// The messages of their scripts.
+    pub messages: Vec<Postponed>,
+    /// In place of the replies, if it is one request of which only some parts were executed.
+    pub parts: PartReplies,
+}
+
+impl Drop for Input {
+    /// The messages that still wait leave in their order.
+    fn drop(&mut self) {
+        self.early.reverse();
+    }
 }
 
 impl Deref for Input {
@@ -84,18 +99,27 @@ impl Input {
         !self.early.is_empty()
     }
 
-    /// With all before `at` answered: appends the replies whose turn it is. Returns what has to be executed next.
+    /// With all before `at` answered: appends the replies whose turn it is, and lets their messages go. Returns what has to be executed next.
     pub fn advance(&mut self, mut at: usize, out: &mut Vec<u8>) -> Range<usize> {
-        while let Some(early) = self.early.pop_if(|early| early.requests.start <= at) {
+        while let Some(early) =
+            self.early.pop_if(|early| early.requests.start <= at && early.parts.is_empty())
+        {
             out.extend_from_slice(&early.replies);
             at = early.requests.end;
         }
         at..self.early.last().map_or(self.len(), |early| early.requests.start)
     }
 
+    /// The request at `at`, if only some of its parts were executed.
+    pub fn take_unfinished(&mut self, at: usize) -> Option<Early> {
+        self.early.pop_if(|early| early.requests.start == at && !early.parts.is_empty())
+    }
+
     /// Bytes of the replies that are kept.
     pub fn replies_len(&self) -> usize {
-        self.early.iter().map(|early| early.replies.len()).sum()
+        let replies =
+            self.early.iter().flat_map(|early| early.parts.iter().flatten().chain([&early.replies]));
+        replies.map(Vec::len).sum()
     }
 
     /// Memory beyond the bytes.
@@ -124,7 +148,7 @@ mod tests {
     #[test]
     fn early_replies_come_in_their_turn() {
         let (mut input, mut out) = (Input::default(), Vec::new());
-        let early = |requests, replies: &str| Early { requests, replies: replies.into() };
+        let early = |requests, replies: &str| Early { requests, replies: replies.into(), ..Early::default() };
         input.append(b"abcdefgh", 0);
         input.keep(vec![early(3..4, "D"), early(5..7, "FG")]);
         input.consume(1);

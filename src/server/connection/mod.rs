@@ -49,7 +49,9 @@ use crate::server::connection::input::Input;
 use crate::server::connection::renaming::Renaming;
 use crate::server::connection::socket::Socket;
 use crate::server::dispatch::Dispatch;
-use crate::server::dispatch::piece::{Gather, first_request};
+use crate::server::dispatch::afar::Afar;
+use crate::server::dispatch::gather::Gather;
+use crate::server::dispatch::piece::first_request;
 use crate::server::dispatch::step::{Step, Task};
 use crate::server::drain::Serving;
 use crate::server::push::feeding::Feeding;
@@ -504,6 +506,10 @@ impl Connection {
         let (mut at, leader) = (0, self.deadlines.leader);
         let halt = loop {
             let mut due = input.advance(at, &mut scratch.output);
+            if let Some(pending) = Pending::unfinished(&mut input, due.start) {
+                at = due.start;
+                break Halt::Wait(pending);
+            }
             let is_alone = !self.recorded.is_split && self.delay.repeats_alone(&self.server, &self.socket);
             if is_alone {
                 due.end = due.start + first_request(&input[due.clone()]).1;
@@ -541,6 +547,7 @@ impl Connection {
         }
         dispatch.session.client.last_active.store(dispatch.now, Relaxed);
         dispatch.recorder.recorded = *recorded;
+        dispatch.wait_for_amendments();
         dispatch.queue_head = self.queue_head.take();
         (dispatch.written, dispatch.has_awaited_fills) =
             (Some(&mut self.written), deadlines.has_awaited_fills);
@@ -641,7 +648,11 @@ fn defer(
         (_, Step::Close) => return (length, Halt::Close),
         (None, _) | (_, Step::Done) => return (length, Halt::Full),
         (Some(entry), Step::Propose(shard)) => {
-            (entry, Awaited::Run(Gather { dispatch, limits }.submit(&shard, rest, batch, number)))
+            (entry, Awaited::Run(Gather::new(dispatch, limits).submit(&shard, rest, batch, number)))
+        }
+        (Some(entry), Step::Wait(task @ Task::Afar(Afar::Split(_)))) => {
+            let run = Gather::new(dispatch, limits).submit_split(rest, batch, number);
+            (entry, run.map_or(Awaited::Task(task), Awaited::Run))
         }
         (Some(entry), Step::Retry(obstacle)) => (entry, Awaited::Obstacle(obstacle)),
         (Some(entry), Step::Wait(task)) => (entry, Awaited::Task(task)),

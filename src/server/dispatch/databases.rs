@@ -87,7 +87,7 @@ impl<'a> Dispatch<'a> {
         out: &mut Vec<u8>,
     ) -> Result<Option<Vec<usize>>, Held> {
         let (occasion, patience) = (self.occasion(first), &patience(&self.server.context.clock, AT_MOST));
-        let caller = &Client { server: &**self.server, session: &*self.session };
+        let caller = &Client::borrowed(self.server, self.session);
         let setting =
             Setting { caller, patience, now: occasion.now, seed: occasion.seed, memory, database: None };
         first.across(

@@ -12,6 +12,7 @@ pub(crate) mod disk_room;
 pub(crate) mod expiry;
 mod failed_save;
 mod fills;
+pub(crate) mod gather;
 mod import;
 mod locks;
 pub(crate) mod logs;
@@ -43,7 +44,6 @@ use slotcast_command::error::CommandError;
 use slotcast_command::execute::refusal;
 use slotcast_command::import::IMPORTING;
 use slotcast_command::needs::needs;
-use slotcast_command::script::run::Caller;
 use slotcast_command::spec::{Command, Flags, Run};
 use slotcast_config::setting::{EvictionPolicy, FillAck};
 use slotcast_keyspace::Keyspace;
@@ -73,6 +73,7 @@ use crate::server::dispatch::step::{Obstacle, Position, Refusal, Step, Task};
 use crate::server::memory::budget::Intake;
 use crate::server::push::outbox::Outbox;
 use crate::server::recorder::{Ended, Recorded, Recorder};
+use crate::server::script::caller::SharedClient;
 use crate::server::wait::confirmed::Confirmed;
 use crate::server::wait::counting::Counting;
 use crate::server::wait::written::Written;
@@ -127,7 +128,7 @@ pub struct Dispatch<'a> {
     /// The scripts that were brought to a shard in this turn, by their SHA1.
     pub(super) lent: Vec<(GroupId, Box<[u8]>)>,
     /// Whose the scripts are that are to run later. With the first of them the turn ends.
-    caller: Option<Arc<dyn Caller + Send + Sync>>,
+    caller: Option<SharedClient>,
     /// `maxmemory` is set, here or on a node with which this one shares a shard.
     pub(super) limits_memory: bool,
     pub(super) maxmemory: u64,

@@ -4,6 +4,7 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use slotcast_command::error::CommandError;
+use slotcast_command::needs::only_key;
 use slotcast_command::spec::Flags;
 use slotcast_session::Session;
 use slotcast_session::commands::client_tracking::NO_TARGET;
@@ -12,6 +13,7 @@ use slotcast_session::entry::Entry;
 use slotcast_session::shared::outage::Outage;
 use slotcast_session::table::entry_of;
 use slotcast_wire::args::Args;
+use slotcast_wire::slot::slot_of;
 
 use crate::server::Server;
 use crate::server::admin::all_nodes::{CLIENTS_SINCE, is_error, is_for_all_nodes};
@@ -56,8 +58,7 @@ impl Dispatch<'_> {
         if entry.session.is_none() && self.server.is_stopping.load(Relaxed) {
             self.server.latecomers.note(self.session, self.now);
         }
-        // Whatever else follows a message takes effect after that has reached all nodes.
-        if amendments > 0 && (amendments >= MAX_MESSAGES || !matches!(entry.name, "publish" | "spublish")) {
+        if amendments > 0 && (amendments >= MAX_MESSAGES || !self.may_follow_message(entry, args)) {
             return Some(Step::Retry(Obstacle::Turn));
         }
         if context.refuses_writes() && self.needs_working_saves(entry, args) {
@@ -77,6 +78,27 @@ impl Dispatch<'_> {
             return Some(Step::Close);
         }
         is_named_replica(self.session, context).then(|| self.as_named_replica(entry, args)).flatten()
+    }
+
+    /// Whether a request may execute before its connection's messages have reached all nodes. With several shards a read may, since
+    /// later writes do too. One that is relayed would begin a run, and the replies before that must be complete.
+    fn may_follow_message(&mut self, entry: &Entry, args: Args<'_>) -> bool {
+        let command = entry.command;
+        if entry.session.is_some() {
+            return matches!(entry.name, "publish" | "spublish");
+        }
+        let is_plain_read =
+            !command.is_write() && !command.runs_scripts() && !command.flags.has(Flags::BLOCKING);
+        let key = only_key(command).filter(|_| is_plain_read && self.is_divided());
+        self.outbox.amendments.are_messages()
+            && key.is_some_and(|key| !self.is_relayed(slot_of(args.at(key))))
+    }
+
+    /// To be called when a turn goes on behind replies that the other nodes have yet to amend.
+    #[inline]
+    pub(crate) fn wait_for_amendments(&mut self) {
+        // The parts of a request have no turns of their own, in which that could be done.
+        self.is_screened |= self.outbox.amendments.count() > 0 && !self.recorder.recorded.is_split;
     }
 
     /// A cluster client says READONLY before it reads from a replica. A client that doesn't knows no slots, so its connection

@@ -20,7 +20,7 @@ impl Dispatch<'_> {
         if !self.server.is_cluster_replica(self.session.port) {
             return None;
         }
-        let caller = Client { server: &**self.server, session: &*self.session };
+        let caller = Client::borrowed(self.server, self.session);
         match subcommand {
             "load" | "flush" => {
                 let mark = self.out.len();

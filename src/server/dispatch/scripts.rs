@@ -33,7 +33,7 @@ use crate::server::dispatch::Dispatch;
 use crate::server::dispatch::expiry::is_overdue;
 use crate::server::dispatch::step::{Obstacle, Refusal, Step, Task};
 use crate::server::memory::room::Shortage;
-use crate::server::script::caller::{Client, used_bytes};
+use crate::server::script::caller::{Client, SharedClient, used_bytes};
 
 /// For so long a single node's script may hold its connection's thread. To go on on another, it does that much again.
 const ON_ITS_THREAD: Duration = Duration::from_secs(1);
@@ -128,10 +128,8 @@ impl<'a> Dispatch<'a> {
             Some(_) if self.runs_scripts_once() => ALLOWANCE,
             Some(_) => AT_MOST,
         };
-        let (caller, patience) = (
-            &Client { server: &**self.server, session: &*self.session },
-            &patience(&self.server.context.clock, time),
-        );
+        let (caller, patience) =
+            (&Client::borrowed(self.server, self.session), &patience(&self.server.context.clock, time));
         let database = self.view.is_none().then_some(self.session.database);
         let setting = Setting { caller, patience, now: occasion.now, seed: occasion.seed, memory, database };
         let work = (scripted.watched.unwrap_or_default(), scripted.requests);
@@ -212,10 +210,15 @@ impl<'a> Dispatch<'a> {
                 .map(|watched| watched.iter().map(|(key, version)| ((*key).into(), *version)).collect()),
             slot: slot.filter(|_| databases.is_none()),
             databases,
-            caller: self.caller.get_or_insert_with(|| Client::shared(self.server, self.session)).clone(),
+            caller: self.caller().clone(),
             memory,
             for_sender: None,
         }
+    }
+
+    /// Whose the scripts of this turn are that run later.
+    pub(super) fn caller(&mut self) -> &SharedClient {
+        self.caller.get_or_insert_with(|| Client::shared(self.server, self.session))
     }
 
     /// Of a script that was routed to a shard, and let in there.

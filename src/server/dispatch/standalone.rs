@@ -68,7 +68,7 @@ impl<'a> Dispatch<'a> {
         has_shards && !self.server.context.users.table().is_behind
     }
 
-    fn is_divided(&self) -> bool {
+    pub(super) fn is_divided(&self) -> bool {
         self.view.as_ref().is_some_and(|view| view.topology.shards.len() > 1)
     }
 
@@ -185,7 +185,7 @@ impl<'a> Dispatch<'a> {
             return Some(Afar::Kill);
         }
         match needs(command, args).ok().filter(|_| self.is_divided() && !command.alone)? {
-            Needs::Slots(_) if command.splits => Some(Afar::Split),
+            Needs::Slots(_) if command.splits => Some(Afar::Split(Vec::new())),
             Needs::Nothing if WALKS.contains(&command.name) => Some(Afar::Walk),
             // EVAL leaves its text in one shard.
             Needs::Nothing if matches!(command.name, "exists" | "show") => Some(Afar::Walk),

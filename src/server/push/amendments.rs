@@ -52,6 +52,11 @@ impl Amendments {
         self.count.load(Ordering::Acquire)
     }
 
+    /// Whether all are messages.
+    pub fn are_messages(&self) -> bool {
+        self.open.lock().iter().all(|(_, amendment)| matches!(amendment, Amendment::Message(..)))
+    }
+
     /// So many bytes were put in front of the replies.
     pub fn shift(&self, by: usize) {
         let mut open = self.open.lock();

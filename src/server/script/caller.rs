@@ -3,6 +3,7 @@
 use std::borrow::Borrow;
 use std::sync::Arc;
 
+use parking_lot::Mutex;
 use slotcast_base::metrics::calls::Calls;
 use slotcast_command::allocation::Allocation;
 use slotcast_command::error::{CommandError, Outcome};
@@ -33,14 +34,57 @@ use crate::server::{SINGLE, Server};
 
 /// Borrows both for a script that runs at once, and owns them for one that runs later.
 pub struct Client<N, S> {
-    pub server: N,
-    pub session: S,
+    server: N,
+    session: S,
+    /// Its script's messages, for as long as they are [postponed](Postponed).
+    postponed: Mutex<Option<Vec<OwnedArgs>>>,
 }
 
-impl Client<Arc<Server>, Session> {
-    /// One that can wait, and go to another thread.
-    pub fn shared(server: &Arc<Server>, session: &Session) -> Arc<dyn Caller + Send + Sync> {
-        Arc::new(Client { server: server.clone(), session: session.of_script() })
+/// A client that can wait, and go to another thread.
+pub type SharedClient = Arc<Client<Arc<Server>, Arc<Session>>>;
+
+impl<'a> Client<&'a Server, &'a Session> {
+    /// For a script that runs at once.
+    pub fn borrowed(server: &'a Server, session: &'a Session) -> Self {
+        Client { server, session, postponed: Mutex::new(None) }
+    }
+}
+
+impl Client<Arc<Server>, Arc<Session>> {
+    /// For scripts that run later.
+    pub fn shared(server: &Arc<Server>, session: &Session) -> SharedClient {
+        let session = Arc::new(session.of_script());
+        Arc::new(Client { server: server.clone(), session, postponed: Mutex::new(None) })
+    }
+}
+
+/// Keeps the messages of one script back until it is dropped, so that they follow those of its connection's earlier requests. They
+/// belong to writes that count, so they also leave when the connection closes, or the fence ends its wait.
+pub struct Postponed(SharedClient);
+
+impl Postponed {
+    /// For one more script of a client.
+    pub fn new(client: &SharedClient) -> Postponed {
+        Postponed(Arc::new(Client {
+            server: client.server.clone(),
+            session: client.session.clone(),
+            postponed: Mutex::new(Some(Vec::new())),
+        }))
+    }
+
+    /// Whom the script has to run for.
+    pub fn caller(&self) -> SharedClient {
+        self.0.clone()
+    }
+}
+
+impl Drop for Postponed {
+    fn drop(&mut self) {
+        // The lock is kept, or a script that is applied just now could overtake its own messages.
+        let mut postponed = self.0.postponed.lock();
+        for message in postponed.take().unwrap_or_default() {
+            self.0.publish_now(message.as_args());
+        }
     }
 }
 
@@ -60,6 +104,23 @@ fn entry(args: Args<'_>, unknown: CommandError) -> Result<&'static Entry, Comman
 }
 
 impl<N: Borrow<Server>, S: Borrow<Session>> Client<N, S> {
+    fn publish_now(&self, args: Args<'_>) {
+        let (server, sharded) = (self.server.borrow(), args.name().eq_ignore_ascii_case(b"spublish"));
+        let (session, message) =
+            (self.session.borrow(), Message { sharded, channel: args.at(1), payload: args.at(2) });
+        // At the standalone port the script's reply waits for its messages, as that of PUBLISH does.
+        let published =
+            match session.port.standalone.then(|| server.publisher.outbox(session.client.id)).flatten() {
+                Some(outbox) => server.publisher.publish_confirmed(message).map(|(here, elsewhere)| {
+                    outbox.amendments.add(None, Amendment::Message(here, elsewhere))
+                }),
+                None => server.publisher.publish(message).map(drop),
+            };
+        if published.is_err() {
+            server.context.metrics.messages_dropped.add(1);
+        }
+    }
+
     /// How many subscribers a message would reach here.
     fn receivers(&self, sharded: bool, channel: &[u8]) -> Result<usize, CommandError> {
         let (server, session) = (self.server.borrow(), self.session.borrow());
@@ -178,19 +239,13 @@ impl<N: Borrow<Server>, S: Borrow<Session>> Caller for Client<N, S> {
     }
 
     fn publish(&self, args: Args<'_>) {
-        let (server, sharded) = (self.server.borrow(), args.name().eq_ignore_ascii_case(b"spublish"));
-        let (session, message) =
-            (self.session.borrow(), Message { sharded, channel: args.at(1), payload: args.at(2) });
-        // At the standalone port the script's reply waits for its messages, as that of PUBLISH does.
-        let published =
-            match session.port.standalone.then(|| server.publisher.outbox(session.client.id)).flatten() {
-                Some(outbox) => server.publisher.publish_confirmed(message).map(|(here, elsewhere)| {
-                    outbox.amendments.add(None, Amendment::Message(here, elsewhere))
-                }),
-                None => server.publisher.publish(message).map(drop),
-            };
-        if published.is_err() {
-            server.context.metrics.messages_dropped.add(1);
+        let mut postponed = self.postponed.lock();
+        match &mut *postponed {
+            Some(messages) => messages.push(args.into()),
+            None => {
+                drop(postponed);
+                self.publish_now(args);
+            }
         }
     }
 

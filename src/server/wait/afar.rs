@@ -28,7 +28,7 @@ impl Connection {
     pub(super) async fn afar(&mut self, afar: &mut Afar) -> Deferred {
         let request = first_request(&self.input).0;
         let ended = match afar {
-            Afar::Split => self.split(&request).await,
+            Afar::Split(known) => self.split(&request, known).await,
             Afar::Walk => self.walk(&request).await,
             Afar::Sweep => self.sweep(&request).await,
             Afar::Kill => self.kill_anywhere(&request).await,

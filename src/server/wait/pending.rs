@@ -14,10 +14,13 @@ use smallvec::SmallVec;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+use crate::server::connection::input::{Early, Input};
 use crate::server::dispatch::afar::Afar;
+use crate::server::dispatch::piece::first_request;
 use crate::server::dispatch::step::{Obstacle, Plan, Task};
 use crate::server::memory::budget::Charge;
 use crate::server::recorder::Sharers;
+use crate::server::script::caller::Postponed;
 
 /// The answer to a write that was proposed and may or may not take effect.
 pub const UNCERTAIN: &str =
@@ -31,12 +34,38 @@ pub type Replies = (Vec<u8>, Option<Option<Vec<usize>>>);
 pub struct Run {
     /// Each piece's shard, what brings its answer, and its requests.
     pub pieces: SmallVec<[(GroupId, oneshot::Receiver<PieceReply>, Sharers); 1]>,
-    /// Each request's piece, its bytes and its command. A read in no piece is executed when its turn comes.
-    pub requests: SmallVec<[(Option<u16>, usize, &'static Entry); 1]>,
+    /// Each request's placement, its bytes and its command.
+    pub requests: SmallVec<[(Placement, usize, &'static Entry); 1]>,
+    /// The piece of each part of the requests that are split.
+    pub parts: Vec<u16>,
+    /// The messages that wait for their turn, each with the number of its script among the requests.
+    pub postponed: Vec<(usize, Postponed)>,
     /// The bytes of all.
     pub consumed: usize,
     /// The memory that they may take.
     pub charge: Option<Charge>,
+}
+
+/// Where a request of a run is executed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Placement {
+    /// In the piece with this number.
+    Piece(u16),
+    /// It is split by slot: in these of [`Run::parts`].
+    Parts { start: u16, end: u16 },
+    /// By its connection, when its turn comes.
+    PutOff,
+}
+
+impl Run {
+    /// The piece of each part of a request.
+    pub fn pieces_of<'a>(&'a self, placement: &'a Placement) -> &'a [u16] {
+        match placement {
+            Placement::Piece(piece) => std::slice::from_ref(piece),
+            Placement::Parts { start, end } => &self.parts[usize::from(*start)..usize::from(*end)],
+            Placement::PutOff => &[],
+        }
+    }
 }
 
 /// Until when the request at hand waits.
@@ -60,6 +89,17 @@ pub struct Pending {
     pub took: Option<Duration>,
     /// What it waits for.
     pub awaited: Awaited,
+}
+
+impl Pending {
+    /// Of the request at `at`, if a run has executed only some of its parts.
+    #[inline]
+    pub fn unfinished(input: &mut Input, at: usize) -> Option<Pending> {
+        let Early { requests, parts, .. } = input.take_unfinished(at)?;
+        let entry = entry_of(first_request(&input[at..]).0.as_args()).ok()?;
+        let awaited = Awaited::Task(Task::Afar(Afar::Split(parts)));
+        Some(Pending { entry, length: requests.len(), took: None, awaited })
+    }
 }
 
 /// See [`Pending::awaited`].
@@ -97,7 +137,9 @@ impl Awaited {
         let idle = Conduct { lets_pushes_pass: true, may_be_dropped: true, ..held };
         let work = Conduct { is_work: true, ..held };
         let task = match self {
-            Awaited::Run(_) => return Conduct { has_begun: true, ..held },
+            Awaited::Run(run) => {
+                return Conduct { has_begun: true, is_finished_first: !run.postponed.is_empty(), ..held };
+            }
             Awaited::Obstacle(
                 Obstacle::Lease(_)
                 | Obstacle::ReadIndex(_)
@@ -132,7 +174,7 @@ impl Awaited {
                     || planned.0.requests.iter().any(|args| outlives_its_client(args.as_args())),
                 ..held
             },
-            Task::Afar(Afar::Split | Afar::Sweep) => Conduct { is_finished_first: true, ..work },
+            Task::Afar(Afar::Split(_) | Afar::Sweep) => Conduct { is_finished_first: true, ..work },
             Task::Afar(Afar::Walk)
             | Task::ProposeAll
             | Task::Aside(_)

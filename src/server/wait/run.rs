@@ -3,10 +3,14 @@
 //! A piece may be refused, whole or in part, while others are executed. Its requests stay in the input and are routed again; the
 //! replies to those behind them [wait there](crate::server::connection::input).
 
+use std::borrow::Cow;
+
 use slotcast_base::id::GroupId;
+use slotcast_command::table::row_of;
 use slotcast_session::sampling::pace;
 use slotcast_shard::asker::PieceReply;
 use slotcast_shard::stopwatch::Times;
+use slotcast_wire::reply::{Proto, Reply};
 use smallvec::SmallVec;
 use tokio::time::Instant;
 
@@ -14,9 +18,10 @@ use crate::server::connection::Connection;
 use crate::server::connection::input::Early;
 use crate::server::dispatch::piece::{first_request, with_first_request};
 use crate::server::dispatch::step::Task;
-use crate::server::recorder::Ended;
+use crate::server::recorder::{Ended, Recorder};
+use crate::server::split::{PartReplies, Split};
 use crate::server::wait::frames::reply_length;
-use crate::server::wait::pending::{Awaited, Deferred, Run, UNCERTAIN};
+use crate::server::wait::pending::{Awaited, Deferred, Placement, Run, UNCERTAIN};
 
 /// What became of one piece, to be read request by request.
 #[derive(Default)]
@@ -71,20 +76,66 @@ impl Outcome {
     }
 }
 
-/// The replies to a run's requests, by stretches of executed ones.
-fn in_order(run: &Run, outcomes: &mut [Outcome]) -> Vec<Early> {
-    let (mut executed, mut at) = (Vec::<Early>::new(), 0);
-    for (piece, length, _) in &run.requests {
+/// What a run has made of one request.
+enum Answer<'a> {
+    /// Its reply.
+    Whole(Cow<'a, [u8]>),
+    /// Only some of its parts were executed.
+    Partial(PartReplies),
+    /// It was not executed.
+    None,
+}
+
+/// Reads the replies to the next request, which is at the start of `input`.
+fn next_answer<'a>(
+    (run, placement): (&Run, &Placement),
+    outcomes: &'a mut [Outcome],
+    (input, proto): (&[u8], Proto),
+) -> Answer<'a> {
+    if let Placement::Piece(piece) = placement {
+        return outcomes[usize::from(*piece)]
+            .next_reply()
+            .map_or(Answer::None, |reply| Answer::Whole(reply.into()));
+    }
+    let reply_of = |piece: &u16| outcomes[usize::from(*piece)].next_reply().map(<[u8]>::to_vec);
+    let parts: PartReplies = run.pieces_of(placement).iter().map(reply_of).collect();
+    if parts.iter().all(Option::is_none) {
+        return Answer::None;
+    }
+    let Some(answers) = parts.iter().map(Option::as_deref).collect::<Option<Vec<_>>>() else {
+        return Answer::Partial(parts);
+    };
+    let mut bytes = Vec::new();
+    with_first_request(input, |args| {
+        if let Some(Ok(split)) = row_of(args).map(|command| Split::of(command, args)) {
+            split.merge(&answers, &mut Reply::new(&mut bytes, proto));
+        }
+    });
+    Answer::Whole(bytes.into())
+}
+
+/// The replies to a run's requests, which begin the input, by stretches of executed ones.
+fn in_order(run: &mut Run, outcomes: &mut [Outcome], (input, proto): (&[u8], Proto)) -> Vec<Early> {
+    let mut postponed = std::mem::take(&mut run.postponed).into_iter().peekable();
+    let mut executed = Vec::<Early>::new();
+    let mut at = 0;
+    for (number, (placement, length, _)) in run.requests.iter().enumerate() {
         let requests = at..at + *length;
         at = requests.end;
-        let outcome = piece.and_then(|piece| outcomes.get_mut(usize::from(piece)));
-        let Some(reply) = outcome.and_then(Outcome::next_reply) else { continue };
-        match executed.last_mut().filter(|last| last.requests.end == requests.start) {
-            Some(last) => {
-                last.requests.end = requests.end;
-                last.replies.extend_from_slice(reply);
+        let messages = postponed.next_if(|(script, _)| *script == number).map(|(_, messages)| messages);
+        match next_answer((run, placement), outcomes, (&input[requests.clone()], proto)) {
+            Answer::None => {}
+            Answer::Partial(parts) => executed.push(Early { requests, parts, ..Early::default() }),
+            Answer::Whole(reply) => {
+                let goes_on = |last: &Early| last.requests.end == requests.start && last.parts.is_empty();
+                let mut stretch = executed
+                    .pop_if(|last| goes_on(last))
+                    .unwrap_or_else(|| Early { requests: requests.clone(), ..Early::default() });
+                stretch.requests.end = requests.end;
+                stretch.replies.extend_from_slice(&reply);
+                stretch.messages.extend(messages);
+                executed.push(stretch);
             }
-            None => executed.push(Early { requests, replies: reply.to_vec() }),
         }
     }
     executed
@@ -105,21 +156,25 @@ impl Connection {
             }
             outcomes.push(Outcome::of(answer, sent));
         }
-        let last = run.requests.iter().rev().find_map(|(piece, ..)| *piece).map(usize::from);
-        for piece in (0..outcomes.len()).chain(last) {
+        let last = run.requests.iter().rev().find_map(|(placement, ..)| run.pieces_of(placement).last());
+        for piece in (0..outcomes.len()).chain(last.copied().map(usize::from)) {
             outcomes[piece].index.into_iter().for_each(|index| self.note_write(run.pieces[piece].0, index));
         }
         self.record_run(run, &mut outcomes, sent);
         if let [only] = &mut outcomes[..]
             && only.is_whole()
-            && run.requests.iter().all(|(piece, ..)| piece.is_some())
+            && run.requests.iter().all(|(placement, ..)| matches!(placement, Placement::Piece(_)))
         {
             self.send_later(std::mem::take(&mut only.replies));
             return Deferred::Ran(run.consumed);
         }
-        let mut executed = in_order(run, &mut outcomes);
-        let first =
-            executed.first().is_some_and(|first| first.requests.start == 0).then(|| executed.remove(0));
+        let mut executed = in_order(run, &mut outcomes, (&self.input, self.session.proto));
+        let first = executed.first().filter(|first| first.requests.start == 0);
+        if first.is_some_and(|first| !first.parts.is_empty()) {
+            self.input.keep(executed);
+            return Deferred::Again;
+        }
+        let first = first.is_some().then(|| executed.remove(0));
         self.input.keep(executed);
         match (first, aside) {
             (Some(first), _) => {
@@ -139,19 +194,30 @@ impl Connection {
             outcome.is_whole() && recorder.are_ordinary(outcome.times.total, &outcome.replies)
         };
         let are_ordinary = weight.is_none() && outcomes.iter().all(is_ordinary);
-        for &(piece, length, entry) in &run.requests {
+        for (placement, length, entry) in &run.requests {
             at += length;
-            let Some(piece) = piece.map(usize::from) else { continue };
-            let outcome = &mut outcomes[piece];
+            let pieces = run.pieces_of(placement);
+            let Some(first) = pieces.first().copied().map(usize::from) else { continue };
             let is_timed = !are_ordinary || recorder.wants_time(entry);
-            let took =
-                is_timed.then(|| run.pieces[piece].2.time_of(&outcome.times, outcome.next, entry)).flatten();
+            let Outcome { times, next, .. } = &outcomes[first];
+            let took = is_timed.then(|| run.pieces[first].2.time_of(times, *next, entry)).flatten();
             if are_ordinary {
-                outcome.next += 1;
+                for piece in pieces {
+                    outcomes[usize::from(*piece)].next += 1;
+                }
                 recorder.count(entry, took);
-            } else if let Some(reply) = outcome.next_reply() {
-                with_first_request(&self.input[at - length..], |args| {
-                    recorder.finish(&self.session, Ended { entry, args, reply, took, weight });
+                continue;
+            }
+            let request = &self.input[at - length..];
+            if let Answer::Whole(reply) =
+                next_answer((run, placement), outcomes, (request, self.session.proto))
+            {
+                with_first_request(request, |args| {
+                    let ended = Ended { entry, args, reply: &reply, took, weight };
+                    match placement {
+                        Placement::Parts { .. } => self.record_split(&mut recorder, ended),
+                        Placement::Piece(_) | Placement::PutOff => recorder.finish(&self.session, ended),
+                    }
                 });
             }
         }
@@ -159,6 +225,20 @@ impl Connection {
         if let Some(weight) = weight {
             pace::charge(run.requests.len() - 1, weight);
             self.server.context.samples.traffic.note_replicated(sent.elapsed(), weight);
+        }
+    }
+
+    /// A request over several slots counts once, and each of its parts is a sample of its own slot.
+    fn record_split(&self, recorder: &mut Recorder<'_>, ended: Ended<'_>) {
+        recorder.finish(&self.session, Ended { weight: None, ..ended });
+        let Some(Ok(split)) = ended.weight.map(|_| Split::of(ended.entry.command, ended.args)) else {
+            return;
+        };
+        let reply = &ended.reply[..ended.reply.len() / split.slots().count().max(1)];
+        let mut of_parts = self.recorder();
+        of_parts.recorded.is_split = true;
+        for part in split.requests() {
+            of_parts.finish(&self.session, Ended { args: part.as_args(), reply, ..ended });
         }
     }
 
@@ -198,9 +278,10 @@ mod tests {
         ];
         let pieces = [Some(0), Some(1), Some(0), Some(1), Some(2), Some(0), None, Some(3), Some(3)];
         let set = slotcast_session::table::find(b"set").unwrap();
-        let run =
-            Run { requests: pieces.into_iter().map(|piece| (piece, 10, set)).collect(), ..Run::default() };
-        let executed = in_order(&run, &mut answers.map(|answer| Outcome::of(answer, Instant::now())));
+        let placed = pieces.map(|piece| (piece.map_or(Placement::PutOff, Placement::Piece), 10, set));
+        let mut run = Run { requests: placed.into_iter().collect(), ..Run::default() };
+        let mut outcomes = answers.map(|answer| Outcome::of(answer, Instant::now()));
+        let executed = in_order(&mut run, &mut outcomes, (&[0; 90], Proto::Resp2));
         let shown = |early: Early| (early.requests, String::from_utf8(early.replies).unwrap());
         assert_eq!(
             executed.into_iter().map(shown).collect::<Vec<_>>(),
@@ -208,6 +289,27 @@ mod tests {
                 (0..20, ":0\r\n$2\r\n\r\n\r\n".into()),
                 (50..60, "|1\r\n+at\r\n:1\r\n*1\r\n:5\r\n".into()),
                 (70..90, format!("-{UNCERTAIN}\r\n").repeat(2)),
+            ]
+        );
+    }
+
+    #[test]
+    fn a_split_request_has_one_reply_or_keeps_those_of_the_parts_that_were_executed() {
+        let request = "DEL a b\r\n";
+        let del = slotcast_session::table::find(b"del").unwrap();
+        let placed =
+            [0, 2, 4, 6].map(|start| (Placement::Parts { start, end: start + 2 }, request.len(), del));
+        let mut run =
+            Run { requests: placed.into_iter().collect(), parts: [0, 1].repeat(4), ..Run::default() };
+        let answers = [applied(":1\r\n:1\r\n:0\r\n", &[2]), applied(":1\r\n:1\r\n", &[1, 2])];
+        let mut outcomes = answers.map(|answer| Outcome::of(Some(answer), Instant::now()));
+        let executed = in_order(&mut run, &mut outcomes, (request.repeat(4).as_bytes(), Proto::Resp2));
+        assert_eq!(
+            Vec::from_iter(executed.into_iter().map(|early| (early.requests, early.replies, early.parts))),
+            [
+                (0..9, b":2\r\n".to_vec(), vec![]),
+                (9..18, vec![], vec![Some(b":1\r\n".to_vec()), None]),
+                (27..36, b":1\r\n".to_vec(), vec![]),
             ]
         );
     }

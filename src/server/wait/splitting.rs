@@ -1,78 +1,46 @@
-//! MGET, MSET, DEL and their kin over several slots, at the standalone port.
+//! MGET, MSET, DEL and their kin over several slots, at the standalone port, where no [run](crate::server::dispatch::gather) has
+//! executed all their parts.
 //!
-//! Such a request becomes one for each slot. The connection executes those as it does a pipeline, so they go to all shards at once,
-//! and follow their slots if these move. Together they are not atomic.
-
-use std::collections::BTreeMap;
+//! The connection executes the parts as it does a pipeline, so they go to all shards at once, and follow their slots if these move.
+//! Together they are not atomic.
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use slotcast_command::error::CommandError;
 use slotcast_command::table::row_of;
 use slotcast_session::Replies;
 use slotcast_session::state::tracking::Scope;
-use slotcast_wire::args::{OwnedArgs, encode};
+use slotcast_wire::args::OwnedArgs;
 use slotcast_wire::reply::Reply;
-use slotcast_wire::slot::slot_of;
 
 use crate::server::connection::Connection;
 use crate::server::recorder::Recorded;
 use crate::server::script::attendant::bytes_of;
-use crate::server::wait::frames::{elements, number, replies};
+use crate::server::split::{PartReplies, Split};
+use crate::server::wait::frames::replies;
 use crate::server::wait::pending::Deferred;
 
-const PARTLY: &str =
-    "UNCERTAIN The command was split by slot, and only some parts are known to have taken effect:";
-
 impl Connection {
-    /// The reply to a request, out of those to its parts.
-    pub(super) async fn split(&mut self, request: &OwnedArgs) -> Result<Vec<u8>, Deferred> {
+    /// The reply to a request, out of those to its parts. Only the parts are executed whose replies are not `known`.
+    pub(super) async fn split(
+        &mut self,
+        request: &OwnedArgs,
+        known: &PartReplies,
+    ) -> Result<Vec<u8>, Deferred> {
         let args = request.as_args();
-        let command = row_of(args).ok_or(Deferred::Close)?;
-        let (step, last) = (command.key_step(), command.key_positions(args).unwrap_or_default().pop());
-        // What stands behind the keys goes with every part.
-        let behind = last.map_or(1, |last| last as usize + step);
-        if behind > args.len() {
-            return Ok(bytes_of(&CommandError::arity(command.name)));
-        }
-        if let Some(Err(error)) = command.validates.map(|validate| validate(args)) {
-            return Ok(bytes_of(&error));
-        }
-        let mut places = BTreeMap::<u16, Vec<usize>>::new();
-        (1..behind).step_by(step).for_each(|at| places.entry(slot_of(args.at(at))).or_default().push(at));
-        // Slots in their order would ask one shard after the other.
-        let mut parts = Vec::from_iter(places.into_values());
-        parts.sort_unstable();
+        let split = match Split::of(row_of(args).ok_or(Deferred::Close)?, args) {
+            Ok(split) => split,
+            Err(error) => return Ok(bytes_of(&error)),
+        };
+        let known = |part: usize| known.get(part).and_then(Option::as_deref);
         let mut requests = Vec::new();
-        for part in &parts {
-            let words = [0]
-                .into_iter()
-                .chain(part.iter().flat_map(|at| *at..at + step))
-                .chain(behind..args.len())
-                .map(|at| args.at(at));
-            encode(Vec::from_iter(words).into_iter(), &mut requests);
+        for (_, request) in split.requests().enumerate().filter(|(part, _)| known(*part).is_none()) {
+            requests.extend_from_slice(request.encoded());
         }
         let written = self.execute_all(requests).await.ok_or(Deferred::Close)?;
-        let (answers, mut bytes) = (Vec::from_iter(replies(&written)), Vec::new());
-        let (reply, is_error) =
-            (&mut Reply::new(&mut bytes, self.session.proto), |answer: &&&[u8]| answer.starts_with(b"-"));
-        let writes = command.is_write();
-        match (answers.iter().find(is_error), written.first()) {
-            (Some(error), _) if writes && answers.iter().any(|answer| answer != error) => {
-                reply.error(&format!("{PARTLY} {}", String::from_utf8_lossy(&error[1..]).trim_end()));
-            }
-            (Some(error), _) => reply.raw(error),
-            (None, Some(b'+')) => reply.ok(),
-            (None, Some(b'*')) => {
-                let mut values = Vec::from_iter(
-                    parts.iter().flatten().zip(answers.iter().flat_map(|answer| elements(answer))),
-                );
-                values.sort_unstable_by_key(|(at, _)| **at);
-                reply.array(values.len());
-                values.into_iter().for_each(|(_, value)| reply.raw(value));
-            }
-            (None, _) => reply.integer(answers.iter().filter_map(|answer| number(answer)).sum()),
-        }
+        let mut executed = replies(&written);
+        let answers = (0..split.slots().count()).filter_map(|part| known(part).or_else(|| executed.next()));
+        let mut bytes = Vec::new();
+        split.merge(&Vec::from_iter(answers), &mut Reply::new(&mut bytes, self.session.proto));
         Ok(bytes)
     }
 

@@ -61,7 +61,7 @@ impl Connection {
         if conduct.is_blocked {
             client.block(true);
         }
-        let is_split = matches!(pending.awaited, Awaited::Task(Task::Afar(Afar::Split)));
+        let is_split = matches!(pending.awaited, Awaited::Task(Task::Afar(Afar::Split(_))));
         let may_stop = conduct.may_be_dropped && !self.input.has_replies() && !self.recorded.is_split;
         let (unblocked, draining) = (self.unblocked(), may_stop.then(|| self.draining()));
         let begun = conduct.is_work.then(Instant::now);

@@ -15,6 +15,7 @@ mod requests;
 mod restoring;
 mod scripts;
 mod shards;
+mod shared_connection;
 mod slot_maps;
 mod stalled;
 mod stops;
