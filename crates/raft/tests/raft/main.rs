@@ -256,7 +256,11 @@ async fn partition_story(seed: u64) -> String {
     .await;
     assert!(overlap.iter().all(|leases| *leases <= 1), "two leases at a time");
     story += &format!(", {} at {:?}", new.member(), begun.elapsed());
-    assert!(cut.elapsed() < Duration::from_millis(700), "a failover takes {:?}", cut.elapsed());
+    // With about one seed in 170 both followers stand at the same moment, and one waits its random time again.
+    let is_split = new.state().borrow().term > old.state().borrow().term + 1;
+    story += if is_split { ", split" } else { "" };
+    let most = Duration::from_millis(if is_split { 1000 } else { 700 });
+    assert!(cut.elapsed() < most, "a failover takes {:?}", cut.elapsed());
     for n in 50..100 {
         assert!(matches!(write(&new, numbered(n, 0)).await, Outcome::Applied { .. }));
     }
@@ -274,8 +278,9 @@ async fn partition_story(seed: u64) -> String {
 
 #[test]
 fn a_cut_off_leader_is_replaced_without_loss_and_a_seed_replays_it() {
-    let stories: Vec<String> = (1..=5).map(|seed| in_virtual_time(partition_story(seed))).collect();
-    let again: Vec<String> = (1..=5).map(|seed| in_virtual_time(partition_story(seed))).collect();
+    let stories: Vec<String> = (1..=20).map(|seed| in_virtual_time(partition_story(seed))).collect();
+    let again: Vec<String> = (1..=20).map(|seed| in_virtual_time(partition_story(seed))).collect();
     assert_eq!(stories, again);
+    assert!(stories.iter().filter(|story| story.contains("split")).count() <= 1, "{stories:?}");
     assert!(stories.iter().any(|story| *story != stories[0]), "seeds make a difference: {stories:?}");
 }
