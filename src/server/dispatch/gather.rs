@@ -136,7 +136,9 @@ impl<'a, 'd> Gather<'a, 'd> {
     /// The same if that request is a write over several slots. `None`: it has to make runs of its own.
     pub fn submit_split(mut self, buf: &[u8], batch: &mut Batch, first: usize) -> Option<Run> {
         let [prepared, _, ..] = batch.requests().get(first..)? else { return None };
-        let entry = prepared.entry.filter(|_| self.dispatch.session.is_undisturbed())?;
+        let entry = prepared
+            .entry
+            .filter(|entry| entry.command.is_write() && self.dispatch.session.is_undisturbed())?;
         let placement = self.place(entry, prepared, buf)?;
         self.note(placement, prepared.consumed(), entry);
         Some(self.go_on(buf, batch, first + 1))
@@ -310,6 +312,12 @@ impl<'a, 'd> Gather<'a, 'd> {
             return None;
         }
         let split = Split::of(entry.command, args).ok()?;
+        let lacks_piece = |slot| self.owner(slot).is_some_and(|owner| self.piece_of(owner).is_none());
+        if !entry.command.is_write() && split.slots().any(lacks_piece) {
+            // A read is worth no entry.
+            self.put_off.extend(split.slots());
+            return Some(Placement::PutOff);
+        }
         let count = self.pieces.len();
         let parts = split.slots().zip(split.requests());
         let admitted: Option<Vec<_>> = parts.map(|(slot, part)| self.admit_part(entry, slot, part)).collect();
@@ -334,8 +342,6 @@ impl<'a, 'd> Gather<'a, 'd> {
         let owner = self.owner(slot)?;
         let piece = match self.piece_of(owner) {
             Some(piece) => piece,
-            // A read is worth no entry.
-            None if !entry.command.is_write() => return None,
             None => {
                 let shard = self.led(owner, slot)?;
                 self.pieces.push(self.draft(shard, 0, 0));

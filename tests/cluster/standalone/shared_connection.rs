@@ -4,6 +4,8 @@ use super::{Plain, start};
 use crate::nodes::{Cluster, ask, is_arranged};
 
 const PAIRS: usize = 50;
+/// Scripts that lose their processor for 5 ms end their entry, so entries are counted over several batches.
+const BATCHES: u64 = 8;
 const LOCK: &str = "return~redis.call('incr',KEYS[1])";
 const ANNOUNCE: &str = "redis.call('publish','news',ARGV[1])~return~redis.call('incr',KEYS[1])";
 
@@ -11,13 +13,20 @@ fn each(text: impl Fn(usize) -> String) -> String {
     Vec::from_iter((0..PAIRS).map(text)).join("; ")
 }
 
-/// The entries in the logs of all shards.
+/// The entries in the logs of all shards. INFO shows them a moment late, so it is asked until it stays the same.
 fn entries(cluster: &Cluster) -> u64 {
     let offset = |node| {
         let info = Plain(slotcast_testkit::client::connect(node)).ask("INFO replication");
         info.split("master_repl_offset:").nth(1).unwrap().lines().next().unwrap().parse::<u64>().unwrap()
     };
-    cluster.ports.iter().copied().map(offset).sum()
+    let mut before = None;
+    loop {
+        let sum = cluster.ports.iter().copied().map(offset).sum();
+        if before.replace(sum) == Some(sum) {
+            return sum;
+        }
+        std::thread::sleep(std::time::Duration::from_millis(400));
+    }
 }
 
 fn arranged(name: &str, copies: &str) -> Cluster {
@@ -63,7 +72,12 @@ fn a_script_is_known_to_the_requests_behind_it(cluster: &Cluster) {
 fn scripts_messages_and_split_commands_share_the_entries_of_the_writes_between_them() {
     let cluster = arranged("shared-entries", "3");
     let mut client = Plain::at(&cluster, 0);
-    client.says(&each(|n| format!("MSET a{n} 1 b{n} 2")), &each(|_| "OK".into()));
+    let mut send = |requests: &str, replies: &str| {
+        for batch in 0..BATCHES {
+            client.says(&each(|n| requests.replace('#', &format!("{batch}.{n}"))), &each(|_| replies.into()));
+        }
+    };
+    send("MSET a# 1 b# 2", "OK");
     for (between, reply) in [
         (format!("EVAL {LOCK} 1 lock#"), "1"),
         ("PUBLISH news #".into(), "0"),
@@ -72,11 +86,8 @@ fn scripts_messages_and_split_commands_share_the_entries_of_the_writes_between_t
         (format!("PUBLISH news #; EVAL {LOCK} 1 lock#; GET key#; DEL key# lock#"), "0; 2; v; 2"),
     ] {
         let before = entries(&cluster);
-        client.says(
-            &each(|n| format!("SET key# v; {between}").replace('#', &n.to_string())),
-            &each(|_| format!("OK; {reply}")),
-        );
-        let taken = entries(&cluster) - before;
+        send(&format!("SET key# v; {between}"), &format!("OK; {reply}"));
+        let taken = (entries(&cluster) - before) / BATCHES;
         assert!((3..=25).contains(&taken), "{taken} entries with {between}");
     }
     messages_keep_their_order_and_follow_earlier_writes(&cluster);
