@@ -558,9 +558,8 @@ impl Connection {
             let tracked = server.invalidation.table();
             batch.prefetch(&buf[at..], keyspace_of, |key| tracked.prefetch(key));
             for (number, prepared) in batch.requests().iter().enumerate() {
-                let rest = &buf[at..];
                 let consumed = prepared.consumed();
-                match dispatch.prepared(prepared, rest) {
+                match dispatch.prepared(prepared, &buf[at..]) {
                     Step::Done if dispatch.out.len() < WRITE_BYTES => at += consumed,
                     Step::Done => {
                         // Enough to write first; what was parsed ahead is parsed again.
@@ -571,7 +570,7 @@ impl Connection {
                     step => {
                         // The parser has run ahead of what is executed: it begins anew behind it.
                         *parser = RequestParser::default();
-                        let (taken, halt) = defer(&mut dispatch, step, rest, (batch, number), &limits);
+                        let (taken, halt) = defer(&mut dispatch, step, &buf[at..], (batch, number), &limits);
                         at += taken;
                         break 'turn halt;
                     }

@@ -13,6 +13,7 @@ use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use slotcast_base::id::GroupId;
+use slotcast_base::time::Millis;
 use slotcast_cluster::meta::reservations::{Arrival, Reservations};
 use slotcast_keyspace::reclaim::eviction::{Coldness, Policy};
 use slotcast_raft::space::budget::DiskBudget;
@@ -25,6 +26,10 @@ use tokio::time::Instant;
 
 use crate::server::memory::demand::Demands;
 use crate::server::memory::pressure::Pressure;
+
+/// An operator raises `maxmemory` on one node after the other, and their reports take a moment. For so long after CONFIG SET, a
+/// write waits for another node's limit instead of being refused for it. Long enough for two reports in a row to be lost.
+pub(super) const REPORTS_FOLLOW: Millis = 1500;
 
 /// Eviction begins this part of the limit below it, and goes as far again: writes find room while it is under way.
 const MARGIN_PART: u64 = 256;

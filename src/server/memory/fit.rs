@@ -11,9 +11,8 @@ use slotcast_shard::Shard;
 use slotcast_wire::slot::SLOTS;
 
 use crate::server::Server;
-use crate::server::memory::budget::{Fill, Replicas};
+use crate::server::memory::budget::{Fill, REPORTS_FOLLOW, Replicas};
 use crate::server::memory::policy::policy;
-use crate::server::memory::room::REPORTS_FOLLOW;
 
 /// An allocation must leave this part of the limit free. Eviction begins below the limit, and would take the new value itself.
 const SPARE_PART: u64 = 64;

@@ -3,7 +3,6 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use slotcast_base::time::Millis;
 use slotcast_command::error::CommandError;
 use slotcast_command::script::source::Script;
 use slotcast_command::spec::{Command, Flags, GrowFn, KeySpec, Run};
@@ -20,14 +19,11 @@ use slotcast_wire::slot::slot_of;
 
 use crate::server::Server;
 use crate::server::dispatch::Dispatch;
-use crate::server::memory::budget::{Peer, Replicas};
+use crate::server::memory::budget::{Peer, REPORTS_FOLLOW, Replicas};
 use crate::server::memory::policy::policy;
 
 /// A write that waits for room looks again after so long, if nobody wakes it: the wake-up may have come just before it waited.
 const LOOK_AGAIN: Duration = Duration::from_millis(10);
-/// An operator raises `maxmemory` on one node after the other, and their reports take a moment. For so long after CONFIG SET, a
-/// write waits for another node's limit instead of being refused for it. Long enough for two reports in a row to be lost.
-pub(super) const REPORTS_FOLLOW: Millis = 1500;
 /// A write-behind queue takes no more writes beyond this part of `maxmemory`: one name's queues leave half of it to the cache.
 const QUEUE_PART: u64 = 2 * QUEUES as u64;
 

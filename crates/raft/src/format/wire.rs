@@ -167,13 +167,7 @@ pub struct Address {
 pub fn encode(to: Address, message: &Message) -> Body {
     let mut out = BytesMut::with_capacity(MESSAGE_HEAD + copied_bytes(message));
     let mut body = Body::default();
-    let mut share = |out: &mut BytesMut, payload: &Bytes| {
-        if payload.len() < SHARED_PAYLOAD {
-            return out.put_slice(payload);
-        }
-        body.push(out.split().freeze());
-        body.push(payload.clone());
-    };
+    let mut share = |out: &mut BytesMut, payload: &Bytes| put_payload(&mut body, out, payload);
     let mut head = |kind: u8| {
         out.put_u8(kind);
         out.put_u32(to.group.0);
@@ -237,6 +231,15 @@ pub fn encode(to: Address, message: &Message) -> Body {
     }
     body.push(out.freeze());
     body
+}
+
+/// Appends a payload to a message that consists of `body` and then `out`.
+fn put_payload(body: &mut Body, out: &mut BytesMut, payload: &Bytes) {
+    if payload.len() < SHARED_PAYLOAD {
+        return out.put_slice(payload);
+    }
+    body.push(out.split().freeze());
+    body.push(payload.clone());
 }
 
 /// About how many bytes a message has behind its head, without the payloads that it shares.
