@@ -155,8 +155,12 @@ impl<'s, S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Pipeline<'s
         if !self.is_unread || now >= end {
             return None;
         }
+        let log = self.client.outside.log.get()?;
+        // A follower that catches up from the files gets one request at a time, so its window never fills.
+        if index_of(self.last) < index_of(log.last()) && !log.has_in_memory(index_of(self.last) + 1) {
+            return None;
+        }
         if now >= self.looked.0 + SPARE_LOOK {
-            let log = self.client.outside.log.get()?;
             let committed = index_of(log.committed());
             // Memory keeps only so much for a follower, and the next look is some writes away.
             if committed == self.looked.1 || log.is_backlog_over(index_of(self.last), MAX_UNSENT / 2) {
