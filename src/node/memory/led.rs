@@ -187,7 +187,9 @@ impl Led {
             (!expired.is_empty() || !victims.is_empty()).then(|| shard.reclaim(&expired, &victims))
         };
         if self.shard.proposer().is_none() || eviction.is_none() {
-            let Some(answer) = begin() else { return };
+            let begun = begin();
+            self.is_fruitless |= begun.is_none() && eviction.is_some();
+            let Some(answer) = begun else { return };
             self.has_removed = true;
             self.under_way = answer.map(|answer| (outcome_of(answer).boxed(), Instant::now()));
             return;
