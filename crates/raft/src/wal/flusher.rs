@@ -1,68 +1,59 @@
-//! The log's two threads. One syncs on behalf of all groups, and removes and prepares segments. The other writes what the event loop
-//! does not, so that no write waits behind a sync.
+//! The log's three threads. One syncs on behalf of all groups. Another writes what the event loop does not, so that no write waits
+//! behind a sync. The third removes and prepares segments, so that no sync waits behind that.
 
-use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 
-use crate::wal::disk::{Disk, DiskFile, is_shortage};
 use crate::wal::flush::{Condition, Flush, tell_all};
-use crate::wal::segment::{failure_name, name};
+use crate::wal::segment::failure_name;
 use crate::wal::shared::Shared;
 use crate::wal::speed::take_time;
 use crate::wal::timing::SLOW_SYNC;
+use crate::wal::upkeep;
 
 /// The disk has what was written at most so long ago.
 pub const FLUSH_INTERVAL: Duration = Duration::from_secs(1);
 /// A full disk is tried again this often.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
-/// The newest segments stay in the page cache, for a restart and for followers that lag. The older ones leave it: the log would
-/// otherwise take fresh memory for every byte it writes, a gigabyte of it, which a container counts.
-const CACHED_SEGMENTS: usize = 3;
-/// The next segment is zeroed in pieces of this size.
-const ZEROS: usize = 1 << 20;
 
 /// Waits for the disk on behalf of all. Its calls block: give it its threads ([`Flusher::spawn_threads`]), or [run](Flusher::run) it
 /// on a simulation's.
 pub struct Flusher {
     shared: Arc<Shared>,
-    /// Segments that are to be removed, oldest first.
-    unneeded: Mutex<VecDeque<u64>>,
     /// Whether the disk has taken the note that it has failed.
     is_failure_noted: AtomicBool,
 }
 
 impl Flusher {
     pub(in crate::wal) fn new(shared: Arc<Shared>) -> Flusher {
-        Flusher { shared, unneeded: Mutex::default(), is_failure_noted: AtomicBool::new(false) }
+        Flusher { shared, is_failure_noted: AtomicBool::new(false) }
     }
 
     /// Runs until the last handle of the log is gone.
     pub async fn run(self) {
-        futures::future::join(write_aside(self.shared.clone()), self.keep_flushing()).await;
+        let shared = self.shared.clone();
+        futures::future::join3(write_aside(shared.clone()), self.keep_flushing(), upkeep::run(shared)).await;
     }
 
-    /// The same on two threads of its own.
+    /// The same on three threads of its own.
     pub fn spawn_threads(self) -> io::Result<()> {
         spawn_thread("wal-write", write_aside(self.shared.clone()))?;
+        spawn_thread("wal-upkeep", upkeep::run(self.shared.clone()))?;
         spawn_thread("wal", self.keep_flushing())
     }
 
     async fn keep_flushing(self) {
         let shared = &self.shared;
         let mut next_look = Instant::now();
-        // What an earlier process has left is about to be read.
-        let mut uncached = shared.catalog.lock().ledger.numbers().pop().unwrap_or(0);
         while !shared.closed.load(Ordering::Acquire) {
             if Instant::now() >= next_look {
                 next_look = Instant::now() + FLUSH_INTERVAL;
                 shared.free.store(shared.disk.free().unwrap_or(u64::MAX), Ordering::Relaxed);
-                self.uncache(&mut uncached);
+                shared.upkeep.notify_one();
             }
             let is_full = *shared.condition.borrow() == Condition::Full;
             shared.front.lock().stopwatch.turn_since = None;
@@ -75,14 +66,15 @@ impl Flusher {
                 self.end_flush(flush, began);
             }
             self.tell();
-            self.tidy_up();
+            self.order_upkeep();
         }
     }
 
     /// One turn, at once: what waits is written and synced, and who waits for that hears of it.
     pub fn turn(&self) {
         self.flush();
-        self.tidy_up();
+        self.order_upkeep();
+        upkeep::turn(&self.shared);
     }
 
     pub(in crate::wal) fn flush(&self) {
@@ -155,51 +147,15 @@ impl Flusher {
         }
     }
 
-    /// Lets the old segments behind number `done` leave the page cache.
-    fn uncache(&self, done: &mut u64) {
-        let numbers =
-            if self.shared.disk.blocks() { self.shared.catalog.lock().ledger.numbers() } else { Vec::new() };
-        let (old, from) = (&numbers[..numbers.len().saturating_sub(CACHED_SEGMENTS)], *done);
-        for number in old.iter().filter(|number| **number > from) {
-            self.shared.disk.open(&name(*number)).iter().for_each(|file| file.uncache());
-            *done = *number;
+    /// Called after a sync, because only a sync makes it safe to remove segments.
+    fn order_upkeep(&self) {
+        let mut writer = self.shared.writer.lock();
+        let mut unneeded = self.shared.unneeded.lock();
+        unneeded.extend(writer.take_unneeded());
+        if !unneeded.is_empty() || writer.unprepared().is_some() {
+            self.shared.upkeep.notify_one();
         }
     }
-
-    fn tidy_up(&self) {
-        let mut unneeded = self.unneeded.lock();
-        unneeded.extend(self.shared.writer.lock().take_unneeded());
-        // In order: if later ones went first, the next process would find a gap and believe none of the log.
-        while let Some(number) = unneeded.pop_front() {
-            match self.shared.disk.remove(&name(number)) {
-                Err(error) if is_shortage(&error) => return unneeded.push_front(number),
-                Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                    unneeded.clear();
-                    return self.shared.fail(format!("{} cannot be removed: {error}", name(number)));
-                }
-                _ => {}
-            }
-        }
-        let wanted = self.shared.writer.lock().unprepared();
-        if let Some((disk, called, size)) = wanted {
-            // Without room for it the log goes on in a file that grows.
-            let is_used = zeroed(&*disk, &called, size)
-                .is_ok_and(|file| self.shared.writer.lock().prepared(file, &called, size));
-            if !is_used && let Err(error) = disk.remove(&called) {
-                tracing::debug!(%error, "no next segment");
-            }
-        }
-    }
-}
-
-fn zeroed(disk: &dyn Disk, called: &str, size: u64) -> io::Result<Arc<dyn DiskFile>> {
-    let file = disk.create(called)?;
-    let zeros = vec![0; ZEROS.min(size as usize)];
-    for at in (0..size).step_by(zeros.len()) {
-        file.write_at(at, &zeros)?;
-    }
-    file.sync()?;
-    Ok(file)
 }
 
 async fn write_aside(shared: Arc<Shared>) {

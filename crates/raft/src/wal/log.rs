@@ -27,6 +27,8 @@ use crate::wal::{Key, NODE};
 
 /// A disk that takes longer for the last flush is given up.
 pub const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+/// A stop waits so long for unneeded segments to go. The next start has to read those that stay.
+const REMOVAL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A cheap handle, usable from every thread. When the last one goes, the flusher ends.
 #[derive(Clone)]
@@ -42,6 +44,7 @@ impl Drop for Alive {
         self.0.closed.store(true, Ordering::Release);
         self.0.wake.notify_one();
         self.0.aside.notify_one();
+        self.0.upkeep.notify_one();
     }
 }
 
@@ -270,6 +273,13 @@ impl Wal {
         if *self.shared.condition.borrow() == Condition::Full {
             return Err(io::ErrorKind::StorageFull.into());
         }
-        kept.map_err(|_| io::Error::other("the disk does not answer"))?
+        kept.map_err(|_| io::Error::other("the disk does not answer"))??;
+        let mut unneeded = self.shared.unneeded.lock();
+        self.shared.removed.wait_while_for(
+            &mut unneeded,
+            |left| !left.is_empty(),
+            patience.min(REMOVAL_TIMEOUT),
+        );
+        Ok(())
     }
 }

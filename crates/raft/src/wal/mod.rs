@@ -37,6 +37,7 @@ pub mod speed;
 mod tail;
 pub mod timing;
 pub mod trust;
+mod upkeep;
 pub mod writer;
 
 use slotcast_base::id::{GroupId, MemberId};

@@ -1,12 +1,13 @@
 //! What the log's handles and its threads share, and how a batch gets from the queue into the file.
 //!
 //! Only the writer's lock is held across file I/O, and only those take it whose job is to wait for the disk. The locks are taken
-//! in the order writer, front, catalog.
+//! in the order writer, front, unneeded, catalog.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use parking_lot::Mutex;
+use parking_lot::{Condvar, Mutex};
 use slotcast_event_loop::class::Class;
 use slotcast_event_loop::spawn;
 use slotcast_event_loop::stage::Stage;
@@ -33,6 +34,12 @@ pub struct Shared {
     pub wake: Notify,
     /// Wakes the thread that writes what the event loop does not.
     pub aside: Notify,
+    /// Wakes the thread that removes and prepares segments.
+    pub upkeep: Notify,
+    /// The segments that are to be removed, oldest first. Each stays here for as long as its file exists.
+    pub unneeded: Mutex<VecDeque<u64>>,
+    /// Tells of each segment that has left `unneeded`.
+    pub removed: Condvar,
     pub condition: watch::Sender<Condition>,
     /// Whether something waited for the disk, or for room, at the last review.
     pub lags: AtomicBool,
@@ -83,6 +90,9 @@ impl Shared {
             backlog: Backlog::default(),
             wake: Notify::new(),
             aside: Notify::new(),
+            upkeep: Notify::new(),
+            unneeded: Mutex::default(),
+            removed: Condvar::new(),
             condition: watch::Sender::new(Condition::Good),
             lags: AtomicBool::new(false),
             is_cramped: AtomicBool::new(false),

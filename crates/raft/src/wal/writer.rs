@@ -234,14 +234,13 @@ impl Writer {
         }
     }
 
-    /// Zeroes the next segment, so that waiting for the disk is later a write of its contents only (twice as fast).
-    /// To be called by the flusher; writes outside of the lock.
-    pub fn unprepared(&self) -> Option<(Arc<dyn Disk>, String, u64)> {
+    /// The name and size of the next segment, if it should be zeroed now. Waiting for the disk is then a write of its contents only
+    /// (twice as fast).
+    pub fn unprepared(&self) -> Option<(String, u64)> {
         let wanted = self.header.sync == Sync::Always && self.prepared.is_none() && self.failed.is_none();
         let size = self.sizes.after(self.size);
         // Not before a part of this one is used: a log that is hardly written to takes no room.
-        (wanted && self.tail.at > self.size / 4)
-            .then(|| (self.disk.clone(), name(self.header.number + 1) + UNFINISHED, size))
+        (wanted && self.tail.at > self.size / 4).then(|| (name(self.header.number + 1) + UNFINISHED, size))
     }
 
     /// That was done. False: too late, the log has gone on without it.

@@ -3,6 +3,7 @@
 
 mod bad_disks;
 mod batching;
+mod blocking_disk;
 mod chaos;
 mod cluster;
 mod deposed;
@@ -13,6 +14,7 @@ mod leaving;
 mod pauses;
 mod scale;
 mod slow;
+mod upkeep;
 mod vacating;
 mod witnesses;
 
