@@ -229,3 +229,26 @@ fn with_choice<R>(shard: &Shard, policy: Policy, choose: impl FnOnce(Choice<'_>)
     let serves = &|slot| ownership.serves(slot);
     choose(Choice { keyspace, serves, policy, now: stamp.now(), seed: stamp.seed() })
 }
+
+#[cfg(test)]
+mod tests {
+    use slotcast_base::id::GroupId;
+    use slotcast_base::time::Clock;
+    use slotcast_keyspace::effect::Nobody;
+    use slotcast_keyspace::reclaim::eviction::First;
+
+    use super::*;
+
+    #[test]
+    fn a_single_nodes_database_without_victims_is_fruitless_until_it_is_sampled_again() {
+        let empty = Shard::new(GroupId(1), Arc::new(Nobody), Clock::System, 1);
+        let mut led = Led::new(Arc::new(empty), Instant::now());
+        let policy = Policy { volatile: false, first: First::LeastRecent };
+        let quota = Quota { bytes: 1e6, share: 1.0 };
+        assert!(!led.is_fruitless());
+        led.remove(Some(Eviction { policy, quota, samples: 5 }), &Workers::default());
+        assert!(led.is_fruitless());
+        led.coldness(policy, 5, Instant::now());
+        assert!(!led.is_fruitless());
+    }
+}

@@ -1,12 +1,16 @@
 //! What a leader holds back from its followers, and for how long. The time is virtual.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use slotcast_raft::group::Group;
 use slotcast_raft::proposal::Outcome;
-use tokio::time::{Instant, sleep};
+use slotcast_raft::wal::trust::Sync;
+use tokio::time::{Instant, sleep, timeout};
 
-use crate::cluster::{Cluster, in_virtual_time, network, write};
+use crate::blocking_disk::BlockingDisk;
+use crate::cluster::{Cluster, PATIENCE, in_virtual_time, network, numbered, propose, write};
+use crate::durable::{Machines, payloads};
 
 /// Over many bursts of writes, the time from each one's last acknowledgement until a condition on its index holds.
 async fn lag(leader: &Group, until: impl AsyncFn(u64)) -> Duration {
@@ -43,5 +47,40 @@ fn a_follower_hears_of_commits_later_while_nobody_reads_it() {
         let (all, millis) = ([hurried, read, unread, unread_again], Duration::from_millis);
         assert!(hurried < read && read + millis(2) < unread.min(unread_again), "{all:?}");
         assert!(unread.max(unread_again) <= hurried + millis(12), "{all:?}");
+    });
+}
+
+#[test]
+fn a_follower_that_catches_up_from_the_files_gets_no_pause() {
+    const REQUESTS: u32 = 40;
+    in_virtual_time(async {
+        let mut machines =
+            Machines::start_on(1, Sync::Background, |files| Arc::new(BlockingDisk::over(files))).await;
+        machines.write(payloads(0..1).into_iter()).await;
+        machines.all_have(&payloads(0..1)).await;
+        let leading = machines.leader().await;
+        let leader = machines.life(leading).group.clone();
+        let away = (leading + 1) % 3;
+        machines.kill(away).await;
+        for n in 0..REQUESTS {
+            write(&leader, numbered(n as usize, 1 << 20)).await;
+        }
+        sleep(Duration::from_secs(5)).await;
+        assert!(leader.log_memory() < 4 << 20, "the entries are in the files only");
+        machines.start_one(away).await.unwrap();
+        let journal = &machines.life(away).journal;
+        // A follower is paused only while the others commit.
+        let write_until = async |entries: u32| {
+            while journal.0.lock().len() < entries as usize {
+                drop(propose(&leader, "meanwhile".into()));
+                sleep(Duration::from_millis(1)).await;
+            }
+        };
+        timeout(PATIENCE, write_until(2)).await.unwrap();
+        let began = Instant::now();
+        timeout(PATIENCE, write_until(REQUESTS)).await.unwrap();
+        assert_eq!(journal.installed(), 0);
+        // The simulated network takes 7 ms for each request. A pause would take 20.
+        assert!(began.elapsed() < REQUESTS * Duration::from_millis(12), "{:?}", began.elapsed());
     });
 }

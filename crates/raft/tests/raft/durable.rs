@@ -45,10 +45,14 @@ pub struct Life {
     flusher: JoinHandle<()>,
 }
 
+/// Makes a simulated disk into the one that a log is given.
+type Mount = fn(SimulatedDisk) -> Arc<dyn Disk>;
+
 /// Three nodes in a network in memory, and one more that has not been started.
 pub struct Machines {
     pub network: Network,
     pub disks: [SimulatedDisk; 4],
+    mount: Mount,
     starts: u64,
     boots: [u128; 4],
     sync: Sync,
@@ -57,9 +61,14 @@ pub struct Machines {
 
 impl Machines {
     pub async fn start(seed: u64, sync: Sync) -> Machines {
+        Machines::start_on(seed, sync, |files| Arc::new(files)).await
+    }
+
+    pub async fn start_on(seed: u64, sync: Sync, mount: Mount) -> Machines {
         seed_elections(seed);
         let (disks, lives) = Default::default();
-        let mut machines = Machines { network: network(seed), disks, starts: 0, boots: [1; 4], sync, lives };
+        let mut machines =
+            Machines { network: network(seed), disks, mount, starts: 0, boots: [1; 4], sync, lives };
         machines.start_all().await;
         let members = (0..3).map(|n| (11 + n as u64, machines.life(n).node.as_member())).collect();
         machines.life(0).group.initialize(members).await.unwrap();
@@ -79,7 +88,7 @@ impl Machines {
     }
 
     pub async fn start_one(&mut self, n: usize) -> io::Result<()> {
-        let disk = Arc::new(self.disks[n].clone());
+        let disk = (self.mount)(self.disks[n].clone());
         let options = WalOptions {
             disk,
             sync: self.sync,
