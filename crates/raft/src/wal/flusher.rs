@@ -115,6 +115,8 @@ impl Flusher {
         } else if self.shared.writer.lock().flushed(&flush) {
             self.shared.front.lock().queue.synced = Some(flush.upto);
         }
+        // First, because a stop that hears of its sync goes on to wait for the removals.
+        self.order_upkeep();
         tell_all(flush.done, &result);
     }
 
@@ -147,7 +149,7 @@ impl Flusher {
         }
     }
 
-    /// Called after a sync, because only a sync makes it safe to remove segments.
+    /// Queues the segments that snapshots and syncs have made unneeded, and wakes the thread that removes and prepares segments.
     fn order_upkeep(&self) {
         let mut writer = self.shared.writer.lock();
         let mut unneeded = self.shared.unneeded.lock();

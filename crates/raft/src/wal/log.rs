@@ -260,6 +260,10 @@ impl Wal {
 
     /// Says that the node stops in order, and waits for the disk. Blocks. Nothing should be appended after it.
     pub fn stop(&self) -> io::Result<()> {
+        if *self.shared.condition.borrow() == Condition::Full {
+            // Removals may make room for the records that are held back.
+            self.wait_for_removals();
+        }
         let (done, kept) = std::sync::mpsc::channel();
         let done: Done = Box::new(move |result| drop(done.send(result)));
         self.append_durably([Record::new(Kind::Stopped, NODE, 0, 0)], done);
@@ -274,12 +278,14 @@ impl Wal {
             return Err(io::ErrorKind::StorageFull.into());
         }
         kept.map_err(|_| io::Error::other("the disk does not answer"))??;
-        let mut unneeded = self.shared.unneeded.lock();
-        self.shared.removed.wait_while_for(
-            &mut unneeded,
-            |left| !left.is_empty(),
-            patience.min(REMOVAL_TIMEOUT),
-        );
+        self.wait_for_removals();
         Ok(())
+    }
+
+    fn wait_for_removals(&self) {
+        if self.blocks() && !self.has_failed() {
+            let mut unneeded = self.shared.unneeded.lock();
+            self.shared.removed.wait_while_for(&mut unneeded, |left| !left.is_empty(), REMOVAL_TIMEOUT);
+        }
     }
 }

@@ -114,7 +114,13 @@ pub fn set_aside(disk: &dyn Disk) -> io::Result<()> {
     }
     disk.create(GONE)?.sync()?;
     disk.sync_names()?;
-    segments.into_iter().try_for_each(|name| disk.set_aside(name))?;
+    for name in segments {
+        match disk.set_aside(name) {
+            // A log that is open goes on removing the segments that it no longer needs.
+            Err(error) if error.kind() == io::ErrorKind::NotFound && !disk.list()?.contains(name) => {}
+            moved => moved?,
+        }
+    }
     disk.sync_names()?;
     disk.remove(GONE)
 }

@@ -12,7 +12,7 @@ pub const SLOW_SYNC: Duration = Duration::from_millis(500);
 const LATE_WRITE: Duration = Duration::from_millis(300);
 /// a sync that somebody waits for after this,
 const LATE_SYNC: Duration = Duration::from_secs(1);
-/// and any other call after this.
+/// and any other turn of the flusher after this.
 const LATE_CALL: Duration = Duration::from_secs(3);
 /// A disk is stalled once it has been seen late for so long. One look proves nothing: the process may have been paused.
 const CONFIRMATION: Duration = Duration::from_millis(200);
@@ -40,7 +40,7 @@ pub enum DiskState {
 pub struct DiskTiming {
     /// The time that the last sync took.
     pub sync: Duration,
-    /// The age of the oldest call under way, or of the oldest write that waits.
+    /// The age of the flusher's present turn, or of the oldest write that waits.
     pub lag: Duration,
     /// The age of the oldest write that is not synced.
     pub unsynced: Duration,

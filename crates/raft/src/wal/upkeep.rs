@@ -7,7 +7,7 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use crate::wal::disk::{Disk, DiskFile, is_shortage};
+use crate::wal::disk::{DiskFile, is_shortage};
 use crate::wal::segment::name;
 use crate::wal::shared::Shared;
 use crate::wal::speed::take_time;
@@ -17,6 +17,8 @@ use crate::wal::speed::take_time;
 const CACHED_SEGMENTS: usize = 3;
 /// The next segment is zeroed in pieces of this size.
 const ZEROS: usize = 1 << 20;
+/// The next segment takes at most this part of what is free, so that its zeros leave room for writes.
+const FREE_PART: u64 = 2;
 
 /// Works whenever the flusher wakes it, until the log is closed.
 pub async fn run(shared: Arc<Shared>) {
@@ -58,24 +60,44 @@ fn oldest_unneeded(shared: &Shared) -> Option<u64> {
 }
 
 fn prepare(shared: &Shared) {
-    let wanted = shared.writer.lock().unprepared();
-    let Some((called, size)) = wanted.filter(|_| may_change_files(shared)) else { return };
+    let discarded = shared.writer.lock().take_discarded();
+    if let Some(called) = discarded {
+        discard(shared, &called);
+    }
+    let Some((called, size)) = wanted(shared) else { return };
     // Without room for it the log goes on in a file that grows.
-    let file = zeroed(&*shared.disk, &called, size);
-    let is_used = file.is_ok_and(|file| shared.writer.lock().prepared(file, &called, size));
-    if !is_used && let Err(error) = shared.disk.remove(&called) {
-        tracing::debug!(%error, "no next segment");
+    if shared.free.load(Ordering::Relaxed) / FREE_PART < size {
+        return;
+    }
+    let file = zeroed(shared, &called, size);
+    if !file.is_some_and(|file| shared.writer.lock().prepared(file, &called, size)) {
+        discard(shared, &called);
     }
 }
 
-fn zeroed(disk: &dyn Disk, called: &str, size: u64) -> io::Result<Arc<dyn DiskFile>> {
-    let file = disk.create(called)?;
+fn wanted(shared: &Shared) -> Option<(String, u64)> {
+    let next = shared.writer.lock().unprepared();
+    next.filter(|_| may_change_files(shared))
+}
+
+/// `None`: the disk has refused, or the log has gone on without this file.
+fn zeroed(shared: &Shared, called: &str, size: u64) -> Option<Arc<dyn DiskFile>> {
+    let file = shared.disk.create(called).ok()?;
     let zeros = vec![0; ZEROS.min(size as usize)];
     for at in (0..size).step_by(zeros.len()) {
-        file.write_at(at, &zeros)?;
+        file.write_at(at, &zeros).ok()?;
+        if wanted(shared).is_none_or(|(next, _)| next != called) {
+            return None;
+        }
     }
-    file.sync()?;
-    Ok(file)
+    file.sync().ok()?;
+    Some(file)
+}
+
+fn discard(shared: &Shared, called: &str) {
+    if let Err(error) = shared.disk.remove(called) {
+        tracing::debug!(%error, "an unused segment may stay until the next start");
+    }
 }
 
 /// Lets the old segments behind number `done` leave the page cache.

@@ -95,6 +95,8 @@ pub(in crate::wal) struct Writer {
     held: VecDeque<Batch>,
     /// The next segment, zeroed, and its size.
     prepared: Option<(Arc<dyn DiskFile>, u64)>,
+    /// The name of a zeroed file that will not be used, and is to be removed.
+    discarded: Option<String>,
     failed: Option<String>,
 }
 
@@ -132,6 +134,7 @@ impl Writer {
             unflushed_bytes: 0,
             held: VecDeque::new(),
             prepared: None,
+            discarded: None,
             failed: None,
         };
         writer.enter(file, header, sizes.first, false)?;
@@ -202,8 +205,7 @@ impl Writer {
         }
         let called = name(self.header.number + 1);
         if self.prepared.take().is_some() {
-            // If it stays, the next start removes it.
-            let _ = self.disk.remove(&(called.clone() + UNFINISHED));
+            self.discarded = Some(called.clone() + UNFINISHED);
         }
         let size = self.sizes.first.min(self.sizes.longest);
         if let Err(error) = self.disk.create(&called).and_then(|file| self.enter_next((file, size), false)) {
@@ -237,7 +239,9 @@ impl Writer {
     /// The name and size of the next segment, if it should be zeroed now. Waiting for the disk is then a write of its contents only
     /// (twice as fast).
     pub fn unprepared(&self) -> Option<(String, u64)> {
-        let wanted = self.header.sync == Sync::Always && self.prepared.is_none() && self.failed.is_none();
+        let has_file = self.prepared.is_some() || self.discarded.is_some();
+        let wanted =
+            self.header.sync == Sync::Always && !has_file && self.failed.is_none() && !self.is_full();
         let size = self.sizes.after(self.size);
         // Not before a part of this one is used: a log that is hardly written to takes no room.
         (wanted && self.tail.at > self.size / 4).then(|| (name(self.header.number + 1) + UNFINISHED, size))
@@ -250,6 +254,11 @@ impl Writer {
             self.prepared = Some((file, size));
         }
         is_next
+    }
+
+    /// A zeroed file that the caller is to remove before it prepares another, which may get the same name.
+    pub fn take_discarded(&mut self) -> Option<String> {
+        self.discarded.take()
     }
 
     /// Writes a batch, or holds it back until there is room. Returns its buffer if that is free.

@@ -14,6 +14,7 @@ pub enum Call {
     Remove,
     /// Creates a segment that is to be zeroed.
     Prepare,
+    SetAside,
 }
 
 #[derive(Debug, Default)]
@@ -87,6 +88,7 @@ impl Disk for BlockingDisk {
     }
 
     fn set_aside(&self, name: &str) -> io::Result<()> {
+        self.pass(Call::SetAside);
         self.files.set_aside(name)
     }
 

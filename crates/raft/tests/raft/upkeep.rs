@@ -7,7 +7,7 @@ use slotcast_raft::wal::Key;
 use slotcast_raft::wal::disk::Disk;
 use slotcast_raft::wal::log::Wal;
 use slotcast_raft::wal::record::{Kind, Record};
-use slotcast_raft::wal::recovery::{WalOptions, open};
+use slotcast_raft::wal::recovery::{WalOptions, open, set_aside};
 use slotcast_raft::wal::segment::name;
 use slotcast_raft::wal::trust::{Boot, Sync};
 use slotcast_raft::wal::writer::Sizes;
@@ -70,4 +70,37 @@ async fn zeroing_the_next_segment_delays_no_sync() {
     let expected = [name(1), name(2), name(3) + ".new"];
     eventually("the overtaken file to go", || (disk.list().unwrap() == expected).then_some(())).await;
     assert_eq!(wal.read(MEMBER, 2..3, SEGMENT).unwrap()[0].1, [7; SEGMENT][..]);
+}
+
+#[tokio::test]
+async fn a_stop_waits_for_removals_but_not_for_ever() {
+    let disk = Arc::new(BlockingDisk::default());
+    let wal = start(&disk, Sync::Background);
+    fill_segment(&wal, 1).await;
+    disk.hold(Some(Call::Remove));
+    // The stop's own record begins the second segment, and so frees the first.
+    wal.release(MEMBER, 1);
+    let began = Instant::now();
+    wal.stop().unwrap();
+    assert!(began.elapsed() >= Duration::from_secs(1));
+    assert_eq!(disk.list().unwrap(), [1, 2].map(name));
+    disk.hold(None);
+}
+
+#[tokio::test]
+async fn a_log_is_set_aside_though_a_segment_is_removed_meanwhile() {
+    let disk = Arc::new(BlockingDisk::default());
+    let wal = start(&disk, Sync::Background);
+    for index in 1..=2 {
+        fill_segment(&wal, index).await;
+    }
+    disk.hold(Some(Call::SetAside));
+    let same = disk.clone();
+    let moving = std::thread::spawn(move || set_aside(&*same));
+    eventually("the first move", || disk.is_holding().then_some(())).await;
+    wal.release(MEMBER, 1);
+    eventually("the removal", || disk.open(&name(1)).err()).await;
+    disk.hold(None);
+    moving.join().unwrap().unwrap();
+    assert!(disk.list().unwrap().is_empty() && disk.aside().is_some());
 }
