@@ -87,8 +87,9 @@ fn turns_over(megabytes: usize, flags: &str) -> Volumes {
 fn outgrows(megabytes: [usize; NODES], flags: &str) {
     let mut volumes = Volumes::start(megabytes, flags);
     if megabytes[0] == megabytes[1] {
+        let beyond_the_volume = (megabytes[0] << 20).to_string();
         for n in 0..NODES {
-            let reply = volumes.ask(n, &["SETRANGE", "sparse", "20000000", "x"]);
+            let reply = volumes.ask(n, &["SETRANGE", "sparse", &beyond_the_volume, "x"]);
             assert!(reply.starts_with(REFUSAL), "{reply}");
         }
     }
