@@ -41,6 +41,11 @@ pub fn sentinel_address(address: SocketAddr) -> SocketAddr {
     standalone_address(standalone_address(address))
 }
 
+/// Where a node has its metrics port, if it is given one.
+pub fn metrics_address(address: SocketAddr) -> SocketAddr {
+    standalone_address(sentinel_address(address))
+}
+
 /// How nodes are started.
 #[derive(Clone, Debug)]
 pub struct Launch {
@@ -151,7 +156,7 @@ impl Node {
             replica: None,
             standalone: standalone_address(self.address),
             sentinel,
-            metrics: SocketAddr::new(sentinel.ip(), sentinel.port().saturating_add(STANDALONE)),
+            metrics: metrics_address(self.address),
         }
     }
 

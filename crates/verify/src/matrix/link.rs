@@ -117,6 +117,12 @@ impl Link {
         self.node
     }
 
+    /// Closes its connection, and prefers the next node from now on.
+    pub fn move_on(&mut self) {
+        self.offset += 1;
+        self.connections[self.node] = None;
+    }
+
     /// Changes whenever it has opened a connection.
     pub fn opened(&self) -> u64 {
         self.opened
@@ -276,7 +282,7 @@ impl Link {
             // Evictions need a leader too.
             "OOM" => may_fail && scene.setup.has(State::Full),
             _ if NO_REPLICA.iter().any(|refusal| error.starts_with(refusal)) => {
-                (self.offset, self.connections[self.node]) = (self.offset + 1, None);
+                self.move_on();
                 self.is_standing && (scene.nodes.len() > 3 || scene.has_failure())
             }
             _ => false,

@@ -1,15 +1,19 @@
 //! Client-side caching. A reader caches a counter, and a writer at another node increments it. The reader must be told,
 //! by an invalidation or by the end of its connection, and must then read the new value.
 
+use std::net::SocketAddr;
 use std::time::Instant;
 
 use futures::future::join_all;
 use slotcast_wire::frame::Frame;
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use crate::matrix::link::{Link, Outcome, elements, integer, words};
 use crate::matrix::scene::{Case, HANG, LANES};
 use crate::matrix::setup::{Event, Setup, State, Way};
+use crate::node::metrics_address;
 
 /// A standalone port tracks keys only if its node has a replica of every shard. With more than three nodes and a shard for each, none has.
 pub fn suits(setup: &Setup) -> bool {
@@ -35,6 +39,12 @@ async fn cache(case: &Case, lane: usize) {
         case.scene.think(lane).await;
         let began = Instant::now();
         let Outcome::Done(reply) = reader.call(&key, &["HMGET", &key, "version", "page"]).await else {
+            // A replica that its disk has left far behind cannot feed a cache. Its node has to tell the load balancer.
+            if case.scene.setup.event.disk_fault().is_some()
+                && says_unready(case.scene.nodes[reader.node()]).await
+            {
+                reader.move_on();
+            }
             continue;
         };
         // What came before the reply is about earlier values.
@@ -51,6 +61,16 @@ async fn cache(case: &Case, lane: usize) {
             Err(_) => return case.hangs(format!("node {} never invalidates {key}", reader.node() + 1)),
         }
     }
+}
+
+/// Whether a node answers `/ready` with a refusal.
+async fn says_unready(node: SocketAddr) -> bool {
+    let status = async {
+        let mut stream = TcpStream::connect(metrics_address(node)).await.ok()?;
+        stream.write_all(b"GET /ready HTTP/1.0\r\n\r\n").await.ok()?;
+        BufReader::new(stream).lines().next_line().await.ok()?
+    };
+    timeout(HANG, status).await.ok().flatten().is_some_and(|line| line.contains(" 503 "))
 }
 
 fn invalidates(push: &Frame, key: &str) -> bool {
