@@ -1,6 +1,7 @@
 //! A slow or hung disk costs one replica, never the cluster. These tests judge time, so the gate runs them alone.
 
-use std::net::SocketAddr;
+use std::io::{BufRead, BufReader, Write};
+use std::net::{SocketAddr, TcpStream};
 use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
 
@@ -124,6 +125,34 @@ fn reads_go_on_while_all_disks_hang() {
     probes.wait_until_served();
     assert_served(&probes, Access::Reads, begun);
     assert_served(&probes, Access::Writes, healed);
+}
+
+#[test]
+fn an_early_fill_that_cannot_commit_holds_up_only_its_own_key_at_a_follower() {
+    let flags = ["--fill-ack", "leader", "--maxmemory", "1gb", "--maxmemory-policy", "allkeys-lru"];
+    let nodes = Nodes::start(NODES, "stuck-fill", &flags);
+    let follower = nodes.ports[1].standalone;
+    let mut leader = connect(nodes.cluster.ports[0]);
+    assert_eq!(leader.ask("SET other old"), "OK");
+    assert_eq!(leader.ask("WAIT 2 0"), "(integer) 2");
+    for disk in &nodes.disks {
+        disk.hang();
+    }
+    assert_eq!(leader.ask("SET filled newer"), "OK");
+    let begun = Instant::now();
+    let mut pipeline = TcpStream::connect(follower).unwrap();
+    pipeline.write_all(b"STRLEN other\r\nSTRLEN filled\r\n").unwrap();
+    let mut replies = BufReader::new(pipeline).lines().map(Result::unwrap);
+    assert_eq!(connect(follower.port()).ask("STRLEN other"), "(integer) 3");
+    assert_eq!(replies.next().unwrap(), ":3");
+    let dependent = std::thread::spawn(move || replies.next().unwrap());
+    assert!(begun.elapsed() < MAX_UNSERVED, "{:?}", begun.elapsed());
+    std::thread::sleep(Duration::from_secs(1));
+    assert!(!dependent.is_finished(), "a read has not waited for the fill of its key");
+    for disk in &nodes.disks {
+        disk.heal();
+    }
+    assert_eq!(dependent.join().unwrap(), ":5");
 }
 
 #[test]

@@ -50,6 +50,11 @@ pub(crate) fn keeps_up(follower: &Group) -> bool {
     follower.is_within(FRESH, Instant::now()) && !follower.is_held_back()
 }
 
+/// Whether a follower keeps up, and can also learn from its leader that it is current.
+pub(crate) fn can_follow(replica: &Shard, follower: &Group) -> bool {
+    keeps_up(follower) && !replica.outbound.lacks_index(Instant::now())
+}
+
 impl<'a> Dispatch<'a> {
     /// Whether it is a cluster's standalone port.
     #[inline]
@@ -117,7 +122,7 @@ impl<'a> Dispatch<'a> {
         // Only a replica can tell a client of changes, so one that tracks keys waits for it.
         let can_serve = |shard: &&Arc<Shard>| {
             shard.lend_proposer().as_ref().is_some_and(|proposer| {
-                view.serves(id) || self.session.tracking.on || keeps_up(proposer.group())
+                view.serves(id) || self.session.tracking.on || can_follow(shard, proposer.group())
             })
         };
         // One that is to go would miss the replies to its last writes. It is still open for a moment when the topology has forgotten it.

@@ -2,6 +2,7 @@
 //!
 //! This runs in the bus's tasks, which also carry the heartbeats, so whatever touches keys or copies much goes to a worker. An empty answer means: send it all again.
 
+mod fills;
 pub mod limits;
 mod queries;
 mod questions;

@@ -29,6 +29,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::server::Server;
 use crate::server::dispatch::expiry::is_overdue;
+use crate::server::forwarded::fills::{self, Clearance};
 use crate::server::forwarded::limits::{MAX_ANSWER, MAX_JOINED, patience};
 use crate::server::forwarded::queues;
 use crate::server::forwarded::readers::in_turn;
@@ -54,10 +55,22 @@ pub async fn answer(
         let (mine, theirs) = tally.count(copies);
         return Some(vec![Outcome::of(theirs as u64, &[mine.into()]).bytes().into()]);
     }
-    // Reads and read indexes cover the early fills that were acknowledged before they were asked for.
-    if let Some(batch) = shard.fills.unsettled().filter(|_| !matches!(errands, [Errand::Queue(_)])) {
-        timeout(patience(0), shard.settle_fills(batch)).await.ok()?;
+    match fills::wait(shard, message, errands).await {
+        Clearance::Whole => answer_as_leader(server, (shard, group), (message, errands)).await,
+        Clearance::Prefix(prefix) => {
+            let (_, errands) = Errand::all_of(&prefix).ok()?;
+            Box::pin(answer_as_leader(server, (shard, group), (&prefix, &errands))).await
+        }
+        Clearance::PutOff(outcomes) => Some(outcomes),
     }
+}
+
+/// `None`: this node cannot tell that it still leads.
+async fn answer_as_leader(
+    server: &Arc<Server>,
+    (shard, group): (&Arc<Shard>, &Group),
+    (message, errands): (&Bytes, &[Errand<'_>]),
+) -> Option<Vec<Bytes>> {
     let begun = server.context.clock.now();
     let is_confirmed = !shard.is_leased(Instant::now()) && group.read_barrier().await.ok().map(|()| true)?;
     if let [Errand::Queue(update)] = errands {

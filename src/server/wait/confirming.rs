@@ -14,7 +14,7 @@ use slotcast_wire::slot::slot_of;
 use tokio::time::{Instant, timeout_at};
 
 use crate::server::connection::Connection;
-use crate::server::dispatch::standalone::{FRESH, keeps_up};
+use crate::server::dispatch::standalone::{FRESH, can_follow};
 use crate::server::script::spared::Spared;
 use crate::server::wait::confirmed::AsOf;
 
@@ -85,8 +85,9 @@ impl Connection {
                 .and_then(|key| view.topology.slots.owner(slot_of(key)))
                 .filter(is_new)
                 .filter(is_followed);
-            let is_fresh =
-                |shard: &&Arc<Shard>| shard.proposer().is_some_and(|proposer| keeps_up(proposer.group()));
+            let is_fresh = |shard: &&Arc<Shard>| {
+                shard.proposer().is_some_and(|proposer| can_follow(shard, proposer.group()))
+            };
             found.extend(owner.and_then(|id| shards.get(&id)).filter(is_fresh).cloned());
             rest = &rest[length..];
         }
@@ -98,7 +99,8 @@ impl Connection {
 async fn catch_up(shard: &Arc<Shard>) -> Option<AsOf> {
     let answer = shard.outbound.ask(&Errand::Index);
     let Ok(PieceReply::Applied { index, bytes, .. }) = answer.await else {
-        // The replica is given up, and the next look finds what has taken its place.
+        // The replica is given up, or its leader's early fills are stuck. The next look finds what takes the replica's place.
+        shard.outbound.note_index_refused(Instant::now());
         tokio::task::yield_now().await;
         return None;
     };

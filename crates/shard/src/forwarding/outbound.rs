@@ -28,6 +28,8 @@ use crate::log::piece::{Piece, PieceStep, outcome_timeout};
 const PAUSE: Duration = Duration::from_millis(20);
 /// A write that its leader has applied is sent again if it has not been applied here after so long: that history may be lost.
 const ARRIVAL: Duration = Duration::from_secs(1);
+/// A leader that has refused a read index is taken to have none for so long.
+const INDEX_PAUSE: Duration = Duration::from_secs(2);
 /// Bytes of a message, unless one errand is longer.
 const MESSAGE_BYTES: usize = 256 << 10;
 /// For so long a popped element is offered to its shard's leaders, since no client could repeat that write. Then it is lost.
@@ -58,6 +60,7 @@ struct State {
     /// The writes that are executed, and whose outcomes come in parts; when the last part of any came.
     fetching: Fetching,
     fetched: Option<Instant>,
+    index_refused: Option<Instant>,
     is_closed: bool,
 }
 
@@ -182,6 +185,16 @@ impl Outbound {
             drop(state);
             self.news.notify_one();
         }
+    }
+
+    /// The leader has refused a read index.
+    pub fn note_index_refused(&self, now: Instant) {
+        self.state.lock().index_refused = Some(now);
+    }
+
+    /// Whether asking for a read index is likely to be in vain.
+    pub fn lacks_index(&self, now: Instant) -> bool {
+        self.state.lock().index_refused.is_some_and(|refused| now < refused + INDEX_PAUSE)
     }
 
     /// Whether anything is open.

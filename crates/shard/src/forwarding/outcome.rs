@@ -66,7 +66,7 @@ pub enum Outcome<'a> {
     Logged,
     /// It was executed, and its replies are gone.
     Lost,
-    /// Its slots are not this shard's any more, and nothing was done.
+    /// Nothing was done: its slots are not this shard's any more, or there is no read index for now.
     Gone,
     /// The answer.
     Done {
