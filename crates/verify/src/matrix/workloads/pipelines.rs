@@ -6,11 +6,12 @@ use std::time::{Duration, Instant};
 use slotcast_wire::frame::Frame;
 use tokio::time::sleep;
 
-use crate::connection::request;
+use crate::connection::{ask, request};
 use crate::matrix::ledger::Tally;
 use crate::matrix::link::{Link, Outcome};
-use crate::matrix::scene::{Case, LANES, number, value};
+use crate::matrix::scene::{Case, HANG, LANES, number, value};
 use crate::matrix::setup::{State, Way};
+use crate::node::standalone_address;
 
 /// Steps of a pipeline, the bytes of each step's value, and the pause behind the pipeline.
 const SMALL: (usize, usize, Duration) = (250, 24, Duration::from_millis(100));
@@ -93,7 +94,11 @@ pub async fn burst(case: Case) {
             .await;
         let delete: Vec<&str> = ["DEL"].into_iter().chain(names.iter().map(String::as_str)).collect();
         link.insist(&key, &delete).await;
-        // The other shards' leaders learn of the room from their replicas, or with the next report.
+        // A replica that lags may still have room, and lose it with the last bitmaps. A read at its standalone port brings it up to date.
+        for node in case.scene.nodes.iter().filter(|_| case.scene.setup.has(State::Shards)) {
+            ask(standalone_address(*node), &["EXISTS", &key], HANG).await;
+        }
+        // A leader without a replica of that shard learns of the room with the next report.
         for key in (1..LANES).map(|lane| case.scene.tagged(lane, "room")) {
             link.insist(&key, &["SET", &key, "1"]).await;
         }
