@@ -182,7 +182,8 @@ fn volumes_of_all_sizes_keep_their_budget() {
     for megabytes in [10, 60, 170] {
         for shards in [1, 3] {
             for durability in ["quorum", "quorum-fsync"] {
-                let flags = format!("--cluster-shards {shards} --durability {durability}");
+                let flags =
+                    format!("--cluster-shards {shards} --durability {durability} --proto-max-bulk-len 512mb");
                 eprintln!("{megabytes} MB, {flags}");
                 turns_over(megabytes, &flags);
                 outgrows([megabytes; NODES], &flags);
