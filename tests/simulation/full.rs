@@ -26,10 +26,18 @@ const CATCHES_UP: u64 = 200;
 pub const LOG_BYTES: usize = 128 << 10;
 /// Between two writes (ms), at most.
 const THINK: u64 = 4;
+/// New keys without a deadline before the faults, and again from their start on. About 650 fill the lowest limit, and then every
+/// write is rightly refused.
+const KEPT_KEYS: usize = 200;
 
 /// Whether a run has this setting.
 pub fn is_full(seed: u64) -> bool {
     seed % 5 == 4
+}
+
+/// How many keys without a deadline a phase of the run may add; `None`: any number.
+pub fn room_for_kept(seed: u64) -> Option<usize> {
+    is_full(seed).then_some(KEPT_KEYS)
 }
 
 /// What it adds to a node's configuration.

@@ -63,6 +63,7 @@ fn live(world: &mut World, seed: u64) -> Option<String> {
     };
     let (records, stop) = (Records::default(), Arc::new(AtomicBool::new(false)));
     let tallies = Tallies::default();
+    records.limit_kept(full::room_for_kept(seed));
     let (caches, clients) = begin_work(world, seed, (&records, &tallies), &stop);
     world.staleness.set_weather(Weather::Calm);
     world.step_until(CALM, |_| false);
@@ -73,6 +74,7 @@ fn live(world: &mut World, seed: u64) -> Option<String> {
     if let Some((fault, victims)) = disk_fault(seed).filter(|_| world.durability() != Durability::Memory) {
         first = format!("{first}, {}", bad_disks::tell(world, seed, fault, victims)?);
     }
+    records.limit_kept(full::room_for_kept(seed));
     let mut faults = Faults::new(seed);
     let end = world.now + CHAOS;
     while world.now < end {

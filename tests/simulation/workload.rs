@@ -34,6 +34,8 @@ struct Written {
     histories: [Vec<Call<Timed>>; OBJECTS],
     /// Acknowledged writes of keys that are written once.
     kept: Vec<(String, i64)>,
+    /// How many more such keys may be written; `None`: any number.
+    room: Option<usize>,
     unknown: usize,
     next: i64,
 }
@@ -53,6 +55,16 @@ impl Records {
     pub fn counts(&self) -> (usize, usize) {
         let written = self.0.lock();
         (written.histories.iter().map(Vec::len).sum::<usize>() + written.kept.len(), written.unknown)
+    }
+
+    /// From now on at most so many more keys that are written once; `None`: any number.
+    pub fn limit_kept(&self, room: Option<usize>) {
+        self.0.lock().room = room;
+    }
+
+    /// Whether another such key may be written.
+    fn has_room(&self) -> bool {
+        self.0.lock().room != Some(0)
     }
 
     /// A value that was never written before; increments keep their distance.
@@ -229,7 +241,8 @@ impl Worker<'_> {
                 self.swap(field, value).await;
                 self.client.unwatch();
             }
-            _ => self.keep(value).await,
+            _ if self.records.has_room() => self.keep(value).await,
+            _ => self.get(field).await,
         }
     }
 
@@ -299,8 +312,13 @@ impl Worker<'_> {
     async fn keep(&mut self, value: i64) {
         let key = kept_key(self.client.number, value);
         let request = Request::Commands(vec![command(&["SET", &key, &value.to_string()])]);
-        if let Outcome::Replies(_) = self.client.request(&request).await {
-            self.records.0.lock().kept.push((key, value));
+        let outcome = self.client.request(&request).await;
+        let mut written = self.records.0.lock();
+        if !matches!(outcome, Outcome::Refused) {
+            written.room = written.room.map(|room| room.saturating_sub(1));
+        }
+        if let Outcome::Replies(_) = outcome {
+            written.kept.push((key, value));
         }
     }
 

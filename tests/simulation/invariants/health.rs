@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use slotcast_base::id::{GroupId, MemberId};
+use slotcast_keyspace::memory::totals::Usage;
 
 use crate::client::{Client, Outcome};
 use crate::node::{NODES, Node};
@@ -51,10 +52,17 @@ pub fn recover(world: &mut World, seed: u64) -> Option<u64> {
         true
     });
     if world.wait_for(probing, limit) != Some(true) {
-        world.trace.violation(format!("healthy, and yet not all writes succeed within {limit} ms"));
+        let held = usages(world.nodes());
+        world.trace.violation(format!("healthy, and yet not all writes succeed within {limit} ms; {held:?}"));
         return None;
     }
     Some(healthy - begun)
+}
+
+/// What each shard holds at its leader, since writes also fail when nothing is left to evict.
+fn usages(nodes: &[Option<Node>]) -> Vec<Usage> {
+    let keyspaces = nodes.iter().flatten().flat_map(|node| node.server.context.led_keyspaces());
+    keyspaces.map(|(_, keyspace)| keyspace.usage()).collect()
 }
 
 /// Waits until the replicas of each group have come equally far: the last write is answered before the followers have applied it.
