@@ -74,8 +74,14 @@ class OnRedis(Deployment):
                 self.ask(shard, successor, "CLUSTER", "FAILOVER")
                 wait_until(f"{shard} has failed over", partial(self.is_master, shard, successor), PATIENCE_S)
         if self.is_master("standalone", node):
-            self.insist("sentinel", successor, "SENTINEL", "FAILOVER", "mymaster")
-            wait_until("the Sentinels name another master", lambda: node not in map(self.named_master, NODES), PATIENCE_S)
+            wait_until("the Sentinels name another master", partial(self.fail_over, node, successor), PATIENCE_S)
+
+    def fail_over(self, node, sentinel):
+        """Whether no Sentinel names the node any more. A Sentinel may abort a failover that it has accepted, and does not begin a
+        forced one again by itself. It refuses the command while one is under way."""
+        if self.named_master(sentinel) == node:
+            self.ask("sentinel", sentinel, "SENTINEL", "FAILOVER", "mymaster")
+        return node not in map(self.named_master, NODES)
 
     def is_healthy(self):
         for node in NODES:
