@@ -29,6 +29,8 @@ export class KeyvSlotcast extends EventEmitter {
   /** Returns whether all keys existed. Keyv 6 gets a boolean for each key instead. */
   deleteMany(keys: string[]): Promise<boolean>;
   hasMany(keys: string[]): Promise<boolean[]>;
+  /** Resolves when the store's earlier writes have ended, and closes nothing. It is always there; a mock need not have it. */
+  disconnect?(): Promise<void>;
   /** The namespace's keys and values, by `SCAN`. It is always there; a mock need not have it. */
   iterator?(): AsyncGenerator<[key: string, value: any], void>;
 }

@@ -1,20 +1,34 @@
 // A storage adapter for Keyv 5 and 6, and so for cache-manager and NestJS.
 //
 // A namespace is a scope, so `clear` is one write. Its token is stored in each value instead of in the key's name: a process that has
-// not yet heard of a `clear` must still overwrite and delete the keys that the others read. A write asks the leader for the token
-// first, because a value with an outdated token is lost.
+// not yet heard of a `clear` must still overwrite and delete the keys that the others read. A value with an outdated token is lost, so a
+// write asks the leader for the token in parallel, and is repeated if that is another one.
 import { EventEmitter } from "node:events";
-import { forAll } from "./batch.js";
+import { adapterOrderOf } from "./adapter_order.js";
 import { UndecodableError } from "./content.js";
+import { accept } from "./drain.js";
+import { gather } from "./gather.js";
+import { KEYV_5, KEYV_6, delayOf } from "./keyv_lag.js";
 
 /** @import { NearCache } from "../index.js" */
 /** @import { KeyvSlotcast as Interface, KeyvSlotcastOptions } from "../keyv.js" */
 /** @import { Scope } from "./scope.js" */
 
-/** `prefix` is the start of its keys. @typedef {{ name: string | undefined, prefix: string, scope: Scope }} Namespace */
+/**
+ * `key` holds its token, `prefix` is the start of its other keys, and `token` is the last one that this store has seen.
+ * @typedef {{ name: string | undefined, key: string, prefix: string, scope: Scope, token?: unknown }} Namespace
+ */
+/** `after`: the end of the previous chunk, for an item of a long list. @typedef {{ namespace: Namespace, after?: Promise<unknown> }} Call */
 
 /** No value outlives its scope's token, which lasts a year. */
 const MAX_TTL_MS = 365 * 86_400_000;
+/** Items of one list that are under way together. More would use up their timeout in the client's queue. */
+const CHUNK = 1_000;
+
+const ignore = () => undefined;
+
+/** @param {Call} call @param {string} name */
+const claimOf = ({ namespace, after }, name) => ({ names: [name], group: namespace.key, after });
 
 /** @implements {Interface} */
 export class KeyvSlotcast extends EventEmitter {
@@ -23,15 +37,20 @@ export class KeyvSlotcast extends EventEmitter {
   #cache;
   #name;
   #opened;
-  #isUnderKeyv6 = false;
-  /** Resolves when a key's last write has been handed to the cache. One entry per key with a caller waiting. @type {Map<string, Promise<unknown>>} */
-  #unsent = new Map();
+  #order;
+  /** Those of the Keyv that has this store. @type {import("./keyv_lag.js").Lags | undefined} */
+  #lags;
+  /** Set while one public method calls another, which a subclass may have replaced. @type {Call | undefined} */
+  #outer;
+  /** One for each call that writes and has not ended. @type {Set<Promise<unknown>>} */
+  #writes = new Set();
 
   /** @param {NearCache} cache @param {KeyvSlotcastOptions} [options] */
   constructor(cache, { name = "keyv" } = {}) {
     super();
     this.#cache = cache;
     this.#name = name;
+    this.#order = adapterOrderOf(cache);
     this.#opened = this.#open(undefined);
   }
 
@@ -48,38 +67,47 @@ export class KeyvSlotcast extends EventEmitter {
    * declared, both pass times to live.
    */
   get capabilities() {
-    this.#isUnderKeyv6 = true;
+    this.#lags = KEYV_6;
+    return undefined;
+  }
+
+  /** Keyv 5 reads this right after it has subscribed to the store's errors. */
+  get [Symbol.iterator]() {
+    if (this.listenerCount("error")) this.#lags ??= KEYV_5;
     return undefined;
   }
 
   /** @param {string} key @returns {Promise<any>} */
-  async get(key) {
-    return this.#read(this.#current, key);
+  get(key) {
+    return this.#enter(delayOf(this.#lags, "read"), (call) => this.#readInOrder(call, key));
   }
 
   /** @param {string} key @param {unknown} value @param {number} [ttl] in ms; none or 0: no expiry */
   async set(key, value, ttl) {
     const ttlMs = Math.min(Math.ceil(ttl || Infinity), MAX_TTL_MS);
-    const name = this.#current.prefix + key;
-    return this.#inOrder(name, this.#current.scope.confirmToken(), async (token) => {
-      // Without a token nobody could read the value, but the one that it replaces must go.
-      if (token === undefined || ttlMs <= 0) return this.#cache.delete(name).then(() => ttlMs <= 0);
-      await this.#cache.set(name, { token: `@${token}`, value }, { ttlMs });
-      return true;
+    return this.#write(delayOf(this.#lags, "set", value), (call) => {
+      return ttlMs <= 0 ? this.#remove(call, key).then(() => true) : this.#store(call, key, value, ttlMs);
     });
   }
 
   /** @param {string} key */
   async delete(key) {
-    const name = this.#current.prefix + key;
-    // The key must go even if nobody can tell whether it exists.
-    return this.#inOrder(name, this.has(key).catch(() => true), (existed) => this.#cache.delete(name).then(() => existed));
+    return this.#write(delayOf(this.#lags, "delete"), async (call) => {
+      // The key must go even if nobody can tell whether it exists.
+      const asking = this.#nested(call, () => this.has(key)).catch(() => true);
+      await this.#remove(call, key);
+      return asking;
+    });
   }
 
   async clear() {
-    const { scope } = this.#current;
-    if ((await scope.clear()) === "later") throw new Error("the cluster doesn't answer: the clear is deferred, and holds only in this process so far");
-    await scope.readToken(true).catch(() => {}); // so that it is known in an outage
+    await this.#write(delayOf(this.#lags, "clear"), ({ namespace }) => this.#order.run({ names: [namespace.key] }, async (hold) => {
+      const clearing = namespace.scope.clear();
+      hold(clearing);
+      namespace.token = undefined;
+      if ((await clearing) === "later") throw new Error("the cluster doesn't answer: the clear is deferred, and holds only in this process so far");
+      namespace.token = await namespace.scope.lastToken(); // also keeps it in the cache, for an outage
+    }));
   }
 
   /** @param {string} key */
@@ -89,32 +117,37 @@ export class KeyvSlotcast extends EventEmitter {
 
   /** @param {string[]} keys */
   async getMany(keys) {
-    return forAll(keys, (key) => this.get(key));
+    return this.#enter(delayOf(this.#lags, "read"), this.#each(keys, (key) => this.get(key)));
   }
 
   /** @param {{ key: string, value: unknown, ttl?: number }[]} entries */
   async setMany(entries) {
-    return forAll(entries, ({ key, value, ttl }) => this.set(key, value, ttl));
+    return this.#write(delayOf(this.#lags, "setMany", entries[0]?.value), this.#each(entries, ({ key, value, ttl }) => this.set(key, value, ttl)));
   }
 
   /** @param {string[]} keys @returns {Promise<any>} */
   async deleteMany(keys) {
-    const existed = await forAll(keys, (key) => this.delete(key));
-    return this.#isUnderKeyv6 ? existed : existed.every(Boolean);
+    const existed = await this.#write(delayOf(this.#lags, "deleteMany"), this.#each(keys, (key) => this.delete(key)));
+    return this.#lags === KEYV_6 ? existed : existed.every(Boolean);
   }
 
   /** @param {string[]} keys */
   async hasMany(keys) {
-    return forAll(keys, (key) => this.has(key));
+    return this.#enter(delayOf(this.#lags, "read"), this.#each(keys, (key) => this.has(key)));
+  }
+
+  async disconnect() {
+    await this.#enter(delayOf(this.#lags, "disconnect"), () => Promise.allSettled(this.#writes));
   }
 
   /** @returns {AsyncGenerator<[string, any], void>} */
   async *iterator() {
     const namespace = this.#current;
+    await this.#enter(delayOf(this.#lags, "iterator"), () => Promise.allSettled(this.#writes));
     for await (const keys of namespace.scope.scan()) {
-      const values = await forAll(keys, (key) => this.#read(namespace, key).catch((error) => {
+      const values = await Promise.all(gather(() => keys.map((key) => this.#readInOrder({ namespace }, key).catch((error) => {
         if (!(error instanceof UndecodableError)) throw error; // leases and the records of `newestWins` have the same prefix
-      }));
+      }))));
       for (const [at, key] of keys.entries()) if (values[at] !== undefined) yield [key, values[at]];
     }
   }
@@ -131,29 +164,109 @@ export class KeyvSlotcast extends EventEmitter {
     if (this.opts && !this.opts.dialect) this.opts = { ...this.opts, dialect: "redis" };
     // Escaped, so that the namespace `a:b` cannot meet the key `b` of the namespace `a`.
     const key = `${this.#name}:${encodeURIComponent(name ?? "")}`;
-    return { name, prefix: `${key}:`, scope: /** @type {Scope} */ (this.#cache.scope(key)) };
+    return { name, key, prefix: `${key}:`, scope: /** @type {Scope} */ (this.#cache.scope(key)) };
   }
 
-  /** @param {Namespace} namespace @param {string} key */
-  async #read({ prefix, scope }, key) {
-    const { value: stored, source } = await this.#cache.read(prefix + key);
-    if (!stored) return undefined;
-    // With a token older than the value may be, a `clear` would go unseen for as long as the token's shard is unreachable.
-    const { value: token } = await scope.readToken(source === "stale");
-    return stored.token === `@${token}` ? stored.value : undefined;
+  /** Begins a call in the application's order (keyv_lag.js). @template T @param {number} microtasks @param {(call: Call) => Promise<T>} act */
+  async #enter(microtasks, act) {
+    const call = this.#outer ?? { namespace: this.#current };
+    for (let left = this.#outer ? 0 : microtasks; left > 0; left--) await undefined;
+    return await act(call);
+  }
+
+  /** The same for a call that `close` and `disconnect` wait for. @template T @param {number} microtasks @param {(call: Call) => Promise<T>} act */
+  #write(microtasks, act) {
+    const writing = this.#enter(microtasks, act);
+    if (this.#outer) return writing;
+    const forget = () => this.#writes.delete(writing);
+    this.#writes.add(writing);
+    writing.then(forget, forget);
+    return accept(this.#cache, writing);
+  }
+
+  /** Makes the public methods that `act` calls a part of this call. @template T @param {Call} call @param {() => T} act */
+  #nested(call, act) {
+    const outer = this.#outer;
+    this.#outer = call;
+    try {
+      return act();
+    } finally {
+      this.#outer = outer;
+    }
   }
 
   /**
-   * Writes once `reading` has ended. A key's writes keep the order of their calls, however long each one's read takes.
-   * @template T, R @param {string} name @param {Promise<T>} reading @param {(read: T) => Promise<R>} write
+   * A call for a list. All items take their place in the order at once, and are sent chunk by chunk.
+   * @template T, R @param {T[]} given @param {(item: T) => Promise<R>} act @returns {(call: Call) => Promise<R[]>}
    */
-  async #inOrder(name, reading, write) {
-    const turn = Promise.allSettled([reading, this.#unsent.get(name)]).then(([read]) => {
-      if (this.#unsent.get(name) === turn) this.#unsent.delete(name);
-      if (read.status === "rejected") throw read.reason;
-      return { writing: write(read.value) };
+  #each(given, act) {
+    const items = [...given];
+    return async ({ namespace, after }) => {
+      const results = [];
+      for (let from = 0; from < items.length; from += CHUNK) {
+        const chunk = gather(() => this.#nested({ namespace, after }, () => items.slice(from, from + CHUNK).map(act)));
+        after = Promise.allSettled(chunk);
+        results.push(...chunk);
+      }
+      await after;
+      return Promise.all(results);
+    };
+  }
+
+  /** @param {Call} call @param {string} key */
+  #readInOrder(call, key) {
+    const { namespace, after } = call;
+    const name = namespace.prefix + key;
+    if (!after && this.#order.isFree(name) && this.#order.isFree(namespace.key)) return this.#read(namespace, name);
+    return this.#order.run(claimOf(call, name), () => this.#read(namespace, name));
+  }
+
+  /** @param {Namespace} namespace @param {string} name */
+  async #read(namespace, name) {
+    const { scope } = namespace;
+    // Both are asked for now, so that a later `clear` does not show.
+    const reading = this.#cache.read(name);
+    const readingToken = scope.readToken(false);
+    readingToken.catch(ignore);
+    const { value: stored, source } = await reading;
+    if (!stored) return undefined;
+    // With a token older than the value may be, a `clear` would go unseen for as long as the token's shard is unreachable.
+    let { value: token } = await (source === "stale" ? scope.readToken(true) : readingToken);
+    // While the value was fetched, the process may have heard of the token that it was written with.
+    if (source === "cluster" && stored.token !== `@${token}`) token = (await scope.readToken(false)).value;
+    namespace.token = token;
+    return stored.token === `@${token}` ? stored.value : undefined;
+  }
+
+  /** @param {Call} call @param {string} key */
+  #remove(call, key) {
+    const name = call.namespace.prefix + key;
+    return this.#order.run(claimOf(call, name), () => this.#cache.delete(name));
+  }
+
+  /** @param {Call} call @param {string} key @param {unknown} value @param {number} ttlMs */
+  #store(call, key, value, ttlMs) {
+    const { namespace } = call;
+    const name = namespace.prefix + key;
+    // Without a token nobody could read the value, but the one that it replaces must go.
+    const send = (/** @type {unknown} */ token) => (token === undefined ? this.#cache.delete(name) : this.#cache.set(name, { token: `@${token}`, value }, { ttlMs }));
+    // This waits for no earlier write of the key, or a busy key would get one write per round trip.
+    const confirming = this.#order.run({ names: [], group: namespace.key }, () => namespace.scope.confirmToken());
+    confirming.catch(ignore);
+    return this.#order.run(claimOf(call, name), async (hold) => {
+      const assumed = namespace.token;
+      let writing = assumed === undefined ? undefined : send(assumed);
+      writing?.catch(ignore);
+      const corrected = confirming.then((token) => {
+        namespace.token = token;
+        if (!writing || token !== assumed) writing = send(token);
+        return token !== undefined;
+      });
+      hold(corrected);
+      const isStored = await corrected;
+      // The read keeps the token in the cache, for an outage.
+      await Promise.all([writing, isStored && namespace.scope.lastToken()]);
+      return isStored;
     });
-    this.#unsent.set(name, turn);
-    return (await turn).writing;
   }
 }

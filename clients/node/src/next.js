@@ -3,6 +3,7 @@
 import { AsyncLocalStorage } from "node:async_hooks";
 import { createHash, randomUUID } from "node:crypto";
 import { buffer } from "node:stream/consumers";
+import { accept } from "./drain.js";
 import { Build } from "./next_build.js";
 import { Entries } from "./next_entries.js";
 import { Pages } from "./next_pages.js";
@@ -13,9 +14,10 @@ import { within } from "./within.js";
 /** @import { CacheControl, Lookup } from "./next_build.js" */
 /** @import { Attempt } from "./next_pages.js" */
 /**
- * @typedef {{ entries: Entries, attempt: Attempt, onError: (error: unknown) => void, outsideRender: <T>(call: () => T) => T,
+ * @typedef {{ cache: NearCache, entries: Entries, attempt: Attempt, onError: (error: unknown) => void, outsideRender: <T>(call: () => T) => T,
  *   revalidate: (tags: string[], profile?: { expire?: number }) => Promise<void> }} Parts
  */
+/** `isReplaced`: the render of a later call has ended first. @typedef {{ isReplaced: boolean, writing?: Promise<void> }} SetCall */
 
 /** Reads whose time one request remembers. Beyond them, data counts as old as the request. */
 const MAX_READS = 1_000;
@@ -43,7 +45,7 @@ export function createHandlers(cache, { name = "next", ttlMs = 30 * 86_400_000, 
   /** @type {Parts["revalidate"]} */
   const revalidate = (tags, profile) => outsideRender(() => entries.revalidate(tags, profile));
   /** @type {Parts} */
-  const parts = { entries, attempt, onError, outsideRender, revalidate };
+  const parts = { cache, entries, attempt, onError, outsideRender, revalidate };
   return { CacheHandler: handlerClass(parts), useCacheHandler: useCacheHandler(parts) };
 }
 
@@ -65,7 +67,7 @@ const asStale = (entry, revalidate) => ({ ...entry, lastModified: now() - ((reva
 
 /** @param {Parts} parts @returns {Handlers["CacheHandler"]} */
 function handlerClass(parts) {
-  const { entries, attempt, revalidate, outsideRender } = parts;
+  const { cache, entries, attempt, revalidate, outsideRender } = parts;
   /** @type {ReturnType<typeof openSite> | undefined} */
   let site;
   const pages = () => {
@@ -93,15 +95,15 @@ function handlerClass(parts) {
       if (!isData(context.kind)) return outsideRender(() => pages().get(key, context));
       if (!this.#firstReadAt.has(key) && this.#firstReadAt.size < MAX_READS) this.#firstReadAt.set(key, now());
       const tags = [...(context.tags ?? []), ...(context.softTags ?? [])];
-      await site?.registering;
       const found = await attempt(async () => (await entries.find(`data:${key}`, tags)) ?? (site?.build.isRunning ? entries.find(ofBuild(key), tags) : undefined));
+      await site?.registering;
       if (found?.state === "fresh") return found.value;
       return found?.state === "stale" ? asStale(found.value, context.revalidate) : null;
     }
 
     /** @param {string} key @param {any} value @param {{ tags?: string[], cacheControl?: CacheControl, isImplicitBuildTimeCache?: boolean }} context */
     async set(key, value, context) {
-      if (!isData(value?.kind)) return outsideRender(() => pages().set(key, value, context, this.#began));
+      if (!isData(value?.kind)) return outsideRender(() => accept(cache, pages().set(key, value, context, this.#began)));
       const { tags = [], cacheControl, isImplicitBuildTimeCache } = context;
       const [name, expire] = isImplicitBuildTimeCache ? [ofBuild(key), BUILD_DATA_SECONDS] : [`data:${key}`, cacheControl?.expire];
       const began = this.#firstReadAt.get(key) ?? this.#began;
@@ -118,35 +120,44 @@ function handlerClass(parts) {
 }
 
 /** @param {Parts} parts */
-function useCacheHandler({ entries, attempt, revalidate, onError }) {
-  /** Entries that are still being rendered, for which `get` must wait: one for each call of `set` under way. @type {Map<string, Promise<void>>} */
+function useCacheHandler({ cache, entries, attempt, revalidate, onError }) {
+  /** Of each key, the calls of `set` under way, the oldest first. `get` must wait for their renders. @type {Map<string, SetCall[]>} */
   const pending = new Map();
   // Under `next dev` the build's id stays the same when the code is edited between two runs.
   const salt = process.env.NODE_ENV === "development" ? randomUUID() : "";
   /** Keys hold the build's id and all arguments, and can be of any length. @param {string} key */
   const nameOf = (key) => `function:${createHash("sha256").update(salt + key, "utf16le").digest("base64url")}`;
 
-  /** @param {string} key @param {Promise<UseCacheEntry>} rendering */
-  async function write(key, rendering) {
+  /** @param {string} key @param {Promise<UseCacheEntry>} rendering @param {SetCall} call */
+  async function write(key, rendering, call) {
     const { value, tags, stale, timestamp, expire, revalidate } = await rendering;
     const entry = { value: await buffer(value), tags, stale, timestamp, expire, revalidate };
+    if (call.isReplaced) return;
+    // Earlier renders are not waited for, because one may never end.
+    const calls = pending.get(key) ?? [];
+    for (const earlier of calls.slice(0, calls.indexOf(call))) earlier.isReplaced = true;
     await attempt(() => entries.set(nameOf(key), entry, { tags, began: timestamp, expire }));
   }
 
   return {
     /** @param {string} key @param {string[]} softTags */
     async get(key, softTags = []) {
-      await pending.get(key);
+      await pending.get(key)?.at(-1)?.writing;
       const found = await attempt(() => entries.find(nameOf(key), softTags));
       if (!found || found.state === "expired") return undefined;
       return { ...found.value, value: new Blob([found.value.value]).stream(), ...(found.state === "stale" && { revalidate: -1 }) };
     },
     /** @param {string} key @param {Promise<UseCacheEntry>} rendering */
     async set(key, rendering) {
-      const writing = write(key, rendering).catch(onError);
-      pending.set(key, writing);
-      await writing;
-      if (pending.get(key) === writing) pending.delete(key);
+      /** @type {SetCall} */
+      const call = { isReplaced: false };
+      pending.set(key, [...(pending.get(key) ?? []), call]);
+      call.writing = accept(cache, write(key, rendering, call).catch(onError));
+      await call.writing.finally(() => {
+        const left = pending.get(key)?.filter((other) => other !== call && !other.isReplaced);
+        if (left?.length) pending.set(key, left);
+        else pending.delete(key);
+      });
     },
     async refreshTags() {}, // the near cache follows them all the time
     getExpiration: async () => Infinity, // tells Next.js to leave soft tags to `get`

@@ -9,6 +9,8 @@
 import { randomUUID } from "node:crypto";
 import { deserialize, serialize } from "node:v8";
 import { LRUCache } from "lru-cache";
+import { adapterOrderOf } from "./adapter_order.js";
+import { accept } from "./drain.js";
 import { History } from "./next_history.js";
 
 /** @import { NearCache } from "../index.js" */
@@ -43,6 +45,7 @@ export class Entries {
   #name;
   #ttlMs;
   #now;
+  #order;
   /** @type {LRUCache<string, Seen>} */
   #seen = new LRUCache({ max: MAX_SEEN });
 
@@ -52,6 +55,7 @@ export class Entries {
     this.#name = name;
     this.#ttlMs = ttlMs;
     this.#now = now;
+    this.#order = adapterOrderOf(cache);
     this.history = new History(cache, { name, now });
   }
 
@@ -61,7 +65,7 @@ export class Entries {
    */
   async find(key, readerTags) {
     // The reader's tags are read on a miss too: `set` then notices a change of theirs without any other machine's clock.
-    const [found, ofReader] = await Promise.all([this.#cache.get(`${this.#name}:${key}`), Promise.all(readerTags.map((tag) => this.#read(tag)))]);
+    const [found, ofReader] = await Promise.all([this.#get(`${this.#name}:${key}`), Promise.all(readerTags.map((tag) => this.#read(tag)))]);
     if (!found) return undefined;
     const { tokens, began, data } = /** @type {Stored} */ (found);
     const states = await Promise.all(tokens.map((ofTag) => this.#stateOf(ofTag)));
@@ -78,7 +82,7 @@ export class Entries {
   /** The state of something that was rendered after `time` and holds no tokens. @param {number} time @param {string[]} tags */
   async stateSince(time, tags) {
     const isQuiet = async (/** @type {string} */ name) => {
-      const { at, quietSince } = (await this.#cache.get(this.#tagKey(name))) ?? (await this.#create(name));
+      const { at, quietSince } = (await this.#get(this.#tagKey(name))) ?? (await this.#create(name));
       return (at || (quietSince ?? (await this.history.quietSince(name)) ?? Infinity)) <= time;
     };
     return worstOf(await Promise.all(tags.map(async (tag) => {
@@ -96,9 +100,10 @@ export class Entries {
     if (ttlMs <= 0) return;
     // Not JSON: values hold Buffers and Maps.
     const data = serialize(value).toString("base64");
-    const tokens = await Promise.all(tags.map((tag) => this.#tokensOf(tag, began)));
-    if (tokens.includes(undefined)) return;
-    await this.#cache.set(`${this.#name}:${key}`, { tokens, began, data }, { ttlMs });
+    const name = `${this.#name}:${key}`;
+    await this.#writeInOrder([name], Promise.all(tags.map((tag) => this.#tokensOf(tag, began))), async (tokens) => {
+      if (!tokens.includes(undefined)) await this.#cache.set(name, { tokens, began, data }, { ttlMs });
+    });
   }
 
   /**
@@ -107,13 +112,39 @@ export class Entries {
    */
   async revalidate(tags, profile) {
     const staleMs = profile ? Math.min((profile.expire ?? Infinity) * 1_000, this.#ttlMs) : 0;
-    const names = staleMs > 0 ? [...tags, ...(await this.#missedExpiries(tags))] : withExpiries(tags);
+    const names = withExpiries(tags);
+    const keys = names.map((name) => this.#tagKey(name));
+    const outcomes = await (staleMs > 0
+      ? this.#writeInOrder(keys, this.#missedExpiries(tags), (missed) => this.#replaceTokens([...tags, ...missed], staleMs))
+      : accept(this.#cache, this.#order.run({ names: keys }, () => this.#replaceTokens(names, 0))));
+    if (outcomes.includes("later")) throw new Error(`the cluster has not confirmed the revalidation of ${tags.join(", ")}; this process keeps trying`);
+  }
+
+  /** @param {string[]} names @param {number} staleMs */
+  #replaceTokens(names, staleMs) {
     const at = this.#now();
-    const outcomes = await Promise.all(names.flatMap((name) => {
+    return Promise.all(names.flatMap((name) => {
       const tag = { token: randomUUID(), at, staleUntil: staleMs > 0 && canBeStale(name) ? at + staleMs : 0 };
       return [this.#cache.set(this.#tagKey(name), tag, { ttlMs: this.#ttlMs }), this.history.record(name, at)];
     }));
-    if (outcomes.includes("later")) throw new Error(`the cluster has not confirmed the revalidation of ${tags.join(", ")}; this process keeps trying`);
+  }
+
+  /**
+   * Writes keys once `reading` has ended. Later calls for these keys wait until the cache has the write.
+   * @template T, R @param {string[]} keys @param {Promise<T>} reading @param {(read: T) => Promise<R>} write
+   */
+  #writeInOrder(keys, reading, write) {
+    reading.catch(() => {}); // the caller gets a failure in its turn
+    return accept(this.#cache, this.#order.run({ names: keys }, async (hold) => {
+      const started = reading.then((read) => ({ writing: write(read) }));
+      hold(started);
+      return (await started).writing;
+    }));
+  }
+
+  /** Reads a key behind its earlier writes. @param {string} key @returns {Promise<any>} */
+  #get(key) {
+    return this.#order.isFree(key) ? this.#cache.get(key) : this.#order.run({ names: [key] }, () => this.#cache.get(key));
   }
 
   /**
@@ -149,7 +180,7 @@ export class Entries {
 
   /** @param {string} tag */
   async #read(tag) {
-    return this.#note(tag, await this.#cache.get(this.#tagKey(tag)));
+    return this.#note(tag, await this.#get(this.#tagKey(tag)));
   }
 
   /** @param {string} tag */
@@ -160,7 +191,8 @@ export class Entries {
   /** @param {string} tag @returns {Promise<Tag>} */
   async #create(tag) {
     const create = async () => ({ token: randomUUID(), at: 0, quietSince: await this.history.quietSince(tag) });
-    return /** @type {Tag} */ (await this.#cache.getOrLoad(this.#tagKey(tag), create, { ttlMs: this.#ttlMs, refreshAt: 1 }));
+    const key = this.#tagKey(tag);
+    return /** @type {Tag} */ (await this.#order.run({ names: [key] }, () => this.#cache.getOrLoad(key, create, { ttlMs: this.#ttlMs, refreshAt: 1 })));
   }
 
   /**

@@ -100,11 +100,14 @@ export class Pages {
     const { cacheControl } = context;
     const tags = tagsOf(value).filter((tag) => tag !== STALE_TAG);
     const page = { value: tags.length ? withTags(value, tags) : value, lastModified: Math.floor(this.#now()), cacheControl };
-    const built = await this.#fromBuild(key, { kind: kindOf(value), ...context });
+    const replaceBuilt = async () => {
+      const built = await this.#fromBuild(key, { kind: kindOf(value), ...context });
+      if (built && (built.value || value)) await this.#entries.revalidate([replacedTag(key)]);
+    };
     this.#remember(key, page);
     await this.#attempt(() => Promise.all([
       this.#entries.set(this.#nameOf(key), page, { tags: [...(context.tags ?? []), ...tags], began, expire: cacheControl?.expire }),
-      built && (built.value || value) && this.#entries.revalidate([replacedTag(key)]),
+      replaceBuilt(),
     ]));
   }
 

@@ -61,9 +61,12 @@ export class Scope {
     const confirmed = await this.#shared.tokens.confirm(this.#shared.mark(this.#name), word, YEAR_MS).catch((error) => {
       if (isRefused(error)) throw error;
     });
-    // Also if it is confirmed: this keeps it in the process, for the next outage.
-    const known = await this.readToken(true).catch(() => undefined);
-    return confirmed ?? known?.value;
+    return confirmed ?? this.lastToken();
+  }
+
+  /** The token as far as this process knows it, if it does. */
+  lastToken() {
+    return this.readToken(true).then(({ value }) => value, () => undefined);
   }
 
   /** Pages of what follows the scope's name and a colon in the cluster's keys. */
@@ -73,9 +76,16 @@ export class Scope {
 
   /** @param {Key} key @param {Key[]} tags @returns {Promise<any>} */
   async tagged(key, tags) {
-    let name = await this.key(key);
-    for (const tag of distinctInOrder(tags)) name = await this.#tag(tag).key(name);
-    return name;
+    const scopes = [this, ...distinctInOrder(tags).map((tag) => this.#tag(tag))];
+    const ids = scopes.map((scope) => this.#shared.mark(scope.#name));
+    // All tokens are asked for now: they share a round trip, and a later `removeByTag` does not show.
+    const tokens = await Promise.all(scopes.map((scope) => this.#cache.getOrLoad(scope.#name, async () => word(), LIFETIME)));
+    let suffix = "";
+    for (const [at, token] of tokens.entries()) {
+      this.#shared.tokens.note(String(token), ids[at]);
+      suffix += `@${token}`;
+    }
+    return join(key, suffix);
   }
 
   /** @param {Key} tag */

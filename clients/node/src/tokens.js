@@ -19,9 +19,13 @@ const MAX_DEPTH = 8;
 /** Deferred checks are tried so often, and so many at once. */
 const RETRY_MS = 100;
 const AT_ONCE = 256;
+/** Names whose last write is remembered. A check may needlessly remove a name that was forgotten. */
+const MAX_WRITTEN = 10_000;
+const MISSED = "a write may have missed its key in a scope";
 const TOKEN = /(?<=@)([0-9a-f]{16})/;
 
 /** A name in parts: text, and in place of each token the name of its scope. @typedef {(string | { scope: Template })[]} Template */
+/** `number`: the place of its write among this cache's calls. @typedef {{ template: Template, number: number }} Check */
 
 /**
  * Keys are ids. `learned` gets each token that a leader has named; `isDeferred`: a write of the key waits for the cluster.
@@ -37,13 +41,28 @@ export class Tokens {
   #lastNoted = "";
   /** Reads that have not left yet. One that has may be older than the caller's write. @type {Map<string, Promise<any>>} */
   #unsent = new Map();
-  /** Written names whose tokens could not be read. @type {Map<string, Template>} */
+  /** Written names whose tokens could not be read. @type {Map<string, Check>} */
   #deferred = new Map();
-  #isRetrying = false;
+  /** @type {Promise<void> | undefined} */
+  #retrying;
+  /** First attempts, one for each write under way. @type {Set<Promise<unknown>>} */
+  #checking = new Set();
+  /** Writes that were called while an earlier check was open. @type {LRUCache<string, { number: number, writing: Promise<Sent> }>} */
+  #written = new LRUCache({ max: MAX_WRITTEN });
+  #calls = 0;
 
   /** @param {Parts} parts */
   constructor(parts) {
     this.#parts = parts;
+    parts.closed.addEventListener("abort", () => {
+      if (this.#deferred.size) parts.report(`the cache was closed with ${this.#deferred.size} unchecked`, MISSED);
+      this.#deferred.clear();
+    });
+  }
+
+  /** Resolves when no check is left, which in an outage is after `closed`. The caller's time limit must keep the process alive. */
+  async finish() {
+    while (this.#checking.size || this.#retrying) await Promise.allSettled([...this.#checking, this.#retrying]);
   }
 
   /** The application gets a name with this token. @param {string} token @param {string} scope */
@@ -63,9 +82,22 @@ export class Tokens {
 
   /** Checks a key's name beside its write, and ends when both have. @param {string} key @param {Promise<Sent>} writing */
   beside(key, writing) {
+    const check = this.#checkOf(key);
+    if (!check) return writing;
+    if (this.#checking.size || this.#deferred.size) this.#written.set(key, { number: check.number, writing });
+    return Promise.all([writing, this.#checkOrDefer(key, check)]).then(together);
+  }
+
+  /** Checks the name of a write that has ended, and so may be older than the checks under way. @param {string} key @param {Sent} sent */
+  async after(key, sent) {
+    const check = this.#checkOf(key);
+    return check ? together([sent, await this.#checkOrDefer(key, check)]) : sent;
+  }
+
+  /** None for a name without tokens. @param {string} key @returns {Check | undefined} */
+  #checkOf(key) {
     const template = key.includes("@") ? this.#templateOf(key, MAX_DEPTH) : [];
-    if (template.every((part) => typeof part === "string")) return writing;
-    return Promise.all([writing, this.#check(key, template)]).then(together);
+    return template.every((part) => typeof part === "string") ? undefined : { template, number: ++this.#calls };
   }
 
   /** @param {string} key @param {number} depth @returns {Template} */
@@ -76,34 +108,64 @@ export class Tokens {
     });
   }
 
-  /** @param {string} key @param {Template} template @returns {Promise<Sent>} */
-  async #check(key, template) {
-    const { remote, remove, maxDeferred, closed, report } = this.#parts;
-    try {
-      const present = await this.#presentName(template);
-      return present === undefined || present === key ? "now" : await remove(present);
-    } catch (error) {
-      if (isRefused(error) || !maxDeferred || closed.aborted || remote.client.status === "end") throw error;
-      if (this.#deferred.size < maxDeferred || this.#deferred.has(key)) this.#deferred.set(key, template);
-      else report("too many writes wait for the cluster", "a write may have missed its key in a scope");
-      this.#retry();
-      return "later";
+  /** @param {string} key @param {Check} check @returns {Promise<Sent>} */
+  async #check(key, { template, number }) {
+    const present = await this.#presentName(template);
+    if (present === undefined || present === key) return "now";
+    // The removal must not undo a write that was called after this one, unless that fails.
+    for (let replaced = number; ; ) {
+      const later = this.#written.get(present);
+      if (!later || later.number <= replaced) return this.#parts.remove(present);
+      const sent = await later.writing.catch(() => undefined);
+      if (sent) return sent;
+      replaced = later.number;
     }
   }
 
-  async #retry() {
-    const { closed, report } = this.#parts;
-    if (this.#isRetrying) return;
-    this.#isRetrying = true;
-    while (this.#deferred.size) {
-      await sleep(RETRY_MS, undefined, { ref: false });
-      if (closed.aborted) return;
-      await Promise.all([...this.#deferred].slice(0, AT_ONCE).map(([key, template]) => {
-        this.#deferred.delete(key);
-        return this.#check(key, template).catch((error) => closed.aborted || report(error, "a write may have missed its key in a scope"));
-      }));
+  /** @param {string} key @param {Check} check @returns {Promise<Sent>} */
+  async #checkOrDefer(key, check) {
+    const { maxDeferred, report } = this.#parts;
+    const checking = this.#check(key, check);
+    this.#checking.add(checking);
+    try {
+      return await checking;
+    } catch (error) {
+      if (this.#isFinal(error)) throw error;
+      const waiting = this.#deferred.get(key);
+      if (!waiting && this.#deferred.size >= maxDeferred) report("too many writes wait for the cluster", MISSED);
+      else if (!waiting || waiting.number < check.number) this.#deferred.set(key, check);
+      this.#retrying ??= this.#retry();
+      return "later";
+    } finally {
+      this.#checking.delete(checking);
     }
-    this.#isRetrying = false;
+  }
+
+  /** @param {unknown} error */
+  #isFinal(error) {
+    const { remote, maxDeferred, closed } = this.#parts;
+    return isRefused(error) || !maxDeferred || closed.aborted || remote.client.status === "end";
+  }
+
+  async #retry() {
+    let hasFailed = true;
+    do {
+      if (hasFailed) await sleep(RETRY_MS, undefined, { ref: false });
+      const due = [...this.#deferred].slice(0, AT_ONCE);
+      hasFailed = (await Promise.all(due.map(([key, check]) => this.#checkAgain(key, check)))).includes(false);
+    } while (this.#deferred.size);
+    this.#retrying = undefined;
+  }
+
+  /** Says whether the check has succeeded. It stays deferred meanwhile, so that a close reports it. @param {string} key @param {Check} check */
+  async #checkAgain(key, check) {
+    const failure = await this.#check(key, check).then(() => undefined, (error) => ({ error }));
+    if (this.#deferred.get(key) !== check) return !failure;
+    this.#deferred.delete(key);
+    if (!failure) return true;
+    if (this.#isFinal(failure.error)) this.#parts.report(failure.error, MISSED);
+    else this.#deferred.set(key, check); // at the end, so that the checks of other shards get their turn
+    return false;
   }
 
   /** None if a scope has no token: its next one names no key of today. @param {Template} template @returns {Promise<string | undefined>} */

@@ -5,6 +5,7 @@ import { Keyv as Keyv6 } from "keyv6";
 import * as vitest from "vitest";
 import { KeyvSlotcast } from "../../../clients/node/src/keyv.js";
 import { startNode } from "../../../clients/node/test/cluster.js";
+import { assertPairsKeepOrder } from "../../../clients/node/test/keyv_pairs.js";
 import { cacheOver, clientAt } from "../../../clients/node/test/setup.js";
 
 const { afterAll, beforeAll, describe, expect, it } = vitest;
@@ -37,4 +38,8 @@ const FOR_KEYV_6 = {
 for (const [major, Keyv, replaced] of [[5, Keyv5, {}], [6, Keyv6, FOR_KEYV_6]]) {
   const runner = { ...vitest, it: (name, body) => it(name, replaced[name] ?? body) };
   for (const part of [keyvApiTests, keyvValueTests, keyvNamespaceTest, keyvIteratorTests]) describe(`Keyv ${major}`, () => part(runner, Keyv, store));
+}
+
+for (const options of [{}, { namespace: "pairs", checkExpired: false }, { serialization: false }]) {
+  it(`any two calls of Keyv 6 keep their order, with ${JSON.stringify(options)}`, () => assertPairsKeepOrder(new Keyv6({ store: store(), ...options })));
 }
