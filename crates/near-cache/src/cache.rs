@@ -35,6 +35,7 @@ use crate::start::builder::Builder;
 use crate::start::syncing::Syncing;
 use crate::write::batch::Batch;
 use crate::write::cancellation::{Cleanup, WriteGuard};
+use crate::write::closing::{finish_writes, report_lost_writes};
 use crate::write::fence::FencedWrite;
 use crate::write::immediate::write_now;
 use crate::write::newest::Newest;
@@ -158,6 +159,7 @@ struct Shared {
 impl Drop for Shared {
     fn drop(&mut self) {
         self.tasks.get_mut().iter().for_each(JoinHandle::abort);
+        report_lost_writes(&self.fetching, &self.tokens, &self.events.reporter);
     }
 }
 
@@ -254,7 +256,8 @@ impl NearCache {
         move || Some(NearCache { shared: shared.upgrade()?, policy: policy.clone() })
     }
 
-    /// The same cache, with other settings for what is loaded through this handle.
+    /// The same cache, with other settings for what is loaded through this handle. A `stale_for` that is longer than the
+    /// cache's own also applies to reads without a loader.
     ///
     /// ```no_run
     /// # fn example(cache: slotcast_near_cache::cache::NearCache) {
@@ -358,7 +361,7 @@ impl NearCache {
     pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Bytes>, Error> {
         match self.shared.fetching.hit(key.as_ref()) {
             Some(value) => Ok(value),
-            None => Ok(Box::pin(self.shared.fetching.read(key.as_ref())).await?.0),
+            None => Ok(Box::pin(self.shared.fetching.read_with(key.as_ref(), self.read_policy())).await?.0),
         }
     }
 
@@ -378,7 +381,9 @@ impl NearCache {
     pub async fn read(&self, key: impl AsRef<[u8]>) -> Result<(Option<Bytes>, Source), Error> {
         match self.shared.fetching.hit(key.as_ref()) {
             Some(value) => Ok((value, Source::Near)),
-            None => Ok(from(Box::pin(self.shared.fetching.read(key.as_ref())).await?)),
+            None => {
+                Ok(from(Box::pin(self.shared.fetching.read_with(key.as_ref(), self.read_policy())).await?))
+            }
         }
     }
 
@@ -408,7 +413,14 @@ impl NearCache {
         keys: impl IntoIterator<Item = K>,
     ) -> Result<Vec<(Option<Bytes>, Source)>, Error> {
         let keys: Vec<K> = keys.into_iter().collect();
-        Ok(self.shared.fetching.read_many(&keys).await?.into_iter().map(from).collect())
+        Ok(self
+            .shared
+            .fetching
+            .read_many_with(&keys, self.read_policy())
+            .await?
+            .into_iter()
+            .map(from)
+            .collect())
     }
 
     /// Keeps a value that the application has at hand, as if it had just been loaded. If the cluster doesn't answer, it is
@@ -544,6 +556,12 @@ impl NearCache {
         &self.policy
     }
 
+    /// For reads without a loader. A handle that was made only for its TTL keeps the cache's stale reads.
+    fn read_policy(&self) -> &Policy {
+        let of_cache = &self.shared.fetching.policy;
+        if self.policy.stale_for > of_cache.stale_for { &self.policy } else { of_cache }
+    }
+
     /// What happens from now on.
     ///
     /// ```no_run
@@ -626,8 +644,14 @@ impl NearCache {
     }
 
     /// Ends the stream and the connections, and saves the [positions](Builder::positions). Reads go to the cluster from then on, once `max_staleness` has passed.
+    ///
+    /// First it waits for the writes that are under way or deferred, for up to [`Options::timeout`]. Each deferred write that is
+    /// left is reported to [`failures`](NearCache::failures) and as [dropped](crate::events::End::Dropped), and no later one is
+    /// deferred. Dropping the last handle reports the same without waiting.
     pub async fn close(self) {
+        finish_writes(self.loading(), self.tokens(), self.reporter()).await;
         self.shared.tasks.lock().iter().for_each(JoinHandle::abort);
+        report_lost_writes(self.fetching(), self.tokens(), self.reporter());
         if let Some(syncing) = &self.shared.syncing {
             syncing.save_or_report(self.reporter()).await;
         }

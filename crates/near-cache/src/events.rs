@@ -82,7 +82,7 @@ pub enum End {
     Recovered,
     /// The key had changed, so that it was removed, or left as it is.
     Overtaken,
-    /// It was too old or refused, or there was no room.
+    /// It was too old or refused, there was no room, or the cache was closed.
     Dropped,
 }
 

@@ -37,6 +37,8 @@ pub struct Fetched {
     found: Found,
     /// What this process wants to write, if nobody can tell which is newer.
     own: Option<Found>,
+    /// When `found` was true in the cluster.
+    stamp: Option<Position>,
 }
 
 /// What a read brings.
@@ -147,14 +149,20 @@ impl Fetching {
 
     /// One key.
     pub async fn read(self: &Arc<Self>, key: &[u8]) -> Result<Read, Error> {
-        match self.look(key) {
+        self.read_with(key, &self.policy).await
+    }
+
+    pub(crate) async fn read_with(self: &Arc<Self>, key: &[u8], policy: &Policy) -> Result<Read, Error> {
+        match self.look(key, policy) {
             Coming::Here(read) => Ok(read),
-            Coming::Away(place, missed, None) => Ok(self.told(self.obtain(key, place).await?, missed)),
+            Coming::Away(place, missed, None) => {
+                Ok(self.told(self.obtain(key, place).await?, missed, policy))
+            }
             Coming::Away(place, missed, Some(found)) => {
                 let (fetching, owned) = (self.clone(), Bytes::copy_from_slice(key));
                 let answer = tokio::spawn(async move { fetching.obtain(&owned, place).await });
-                match self.in_time(self.shard_of(key), &self.policy, answer).await {
-                    Some(Ok(Ok(fetched))) => Ok(self.told(fetched, missed)),
+                match self.in_time(self.shard_of(key), policy, answer).await {
+                    Some(Ok(Ok(fetched))) => Ok(self.told(fetched, missed, policy)),
                     _ => Ok(self.without_cluster(found)),
                 }
             }
@@ -163,9 +171,17 @@ impl Fetching {
 
     /// Many keys: what isn't here is fetched from all nodes at once. In their order.
     pub async fn read_many<K: AsRef<[u8]>>(&self, keys: &[K]) -> Result<Vec<Read>, Error> {
+        self.read_many_with(keys, &self.policy).await
+    }
+
+    pub(crate) async fn read_many_with<K: AsRef<[u8]>>(
+        &self,
+        keys: &[K],
+        policy: &Policy,
+    ) -> Result<Vec<Read>, Error> {
         let (mut reads, mut leads, mut requests) = (Vec::with_capacity(keys.len()), Vec::new(), Vec::new());
         for (at, key) in keys.iter().enumerate() {
-            reads.push(match self.look(key.as_ref()) {
+            reads.push(match self.look(key.as_ref(), policy) {
                 Coming::Here(read) => Ok(read),
                 Coming::Away(Place::Join(join), missed, fallback) => Err((Some(join), missed, fallback)),
                 Coming::Away(Place::Lead(lead), missed, fallback) => {
@@ -191,14 +207,14 @@ impl Fetching {
             };
             lead.land(outcome.clone());
             match (outcome, fallback, reads.get_mut(at)) {
-                (Ok(fetched), _, Some(read)) => *read = Ok(self.told(fetched, missed)),
+                (Ok(fetched), _, Some(read)) => *read = Ok(self.told(fetched, missed, policy)),
                 (Err(_), Some(found), Some(read)) => *read = Ok(self.without_cluster(found)),
                 (outcome, ..) => failed = failed.take().or(outcome.err()),
             }
         };
         let reading = self.cluster.read_all(&requests, land);
         match can_do_without {
-            true => drop(timeout(self.policy.soft_timeout, reading).await),
+            true => drop(timeout(policy.soft_timeout, reading).await),
             false => reading.await,
         }
         if let Some(error) = failed {
@@ -216,7 +232,7 @@ impl Fetching {
             all.push(match read {
                 Ok(read) => read,
                 Err((join, missed, fallback)) => {
-                    self.read_late(key.as_ref(), (join, missed), fallback).await?
+                    self.read_late(key.as_ref(), (join, missed), fallback, policy).await?
                 }
             });
         }
@@ -229,12 +245,13 @@ impl Fetching {
         key: &[u8],
         (join, missed): (Option<Join<Outcome>>, Missed),
         fallback: Option<Found>,
+        policy: &Policy,
     ) -> Result<Read, Error> {
         let place = join.map_or_else(|| self.flights.place(key, self.now(), 0), Place::Join);
         let obtained = self.obtain(key, place);
-        let Some(found) = fallback else { return Ok(self.told(obtained.await?, missed)) };
-        match self.in_time(self.shard_of(key), &self.policy, obtained).await {
-            Some(Ok(fetched)) => Ok(self.told(fetched, missed)),
+        let Some(found) = fallback else { return Ok(self.told(obtained.await?, missed, policy)) };
+        match self.in_time(self.shard_of(key), policy, obtained).await {
+            Some(Ok(fetched)) => Ok(self.told(fetched, missed, policy)),
             _ => Ok(self.without_cluster(found)),
         }
     }
@@ -244,8 +261,27 @@ impl Fetching {
         self.l1.find(key, now).or_else(|| self.recovery.lock().find(&self.l1, key, now))
     }
 
+    /// Whether a value that was found earlier is still the key's last known one. `stamp` speaks for a value that has no entry.
+    pub(crate) fn is_last_value(
+        &self,
+        key: &[u8],
+        content: &Option<Content>,
+        stamp: Option<Position>,
+    ) -> bool {
+        let now = self.now();
+        if let Some((deferred, _)) = self.recovery.lock().waiting(key, now) {
+            return deferred == *content;
+        }
+        if let Some(found) = self.l1.find(key, now) {
+            return found.content == *content;
+        }
+        let Some(stamp) = stamp else { return false };
+        let is_followed = self.l1.position_of(key).is_some();
+        !is_followed || (self.l1.is_told_since(key, stamp) && self.l1.changed_key(key) <= stamp.index)
+    }
+
     /// What is here, or how it is to be had; counted.
-    fn look(&self, key: &[u8]) -> Coming {
+    fn look(&self, key: &[u8], policy: &Policy) -> Coming {
         let now = self.now();
         let (missed, found) = match self.find(key, now) {
             Some(found) if self.l1.is_vouched_for(&found, now) => {
@@ -255,7 +291,7 @@ impl Fetching {
             Some(found) => (Missed::Unverified, Some(found)),
             None => (Missed::Absent, None),
         };
-        let may_be_served = |found: &Found| self.age(key, found, &self.policy, now).is_stale();
+        let may_be_served = |found: &Found| self.age(key, found, policy, now).is_stale();
         let fallback = found.filter(may_be_served);
         if let Some(found) = &fallback
             && !self.breaker.admits(self.shard_of(key), now)
@@ -285,8 +321,8 @@ impl Fetching {
     }
 
     /// What is read where the cluster has answered: what this process wants to write only marked, and if it may be stale.
-    fn told(&self, Fetched { found, own }: Fetched, missed: Missed) -> Read {
-        match own.filter(|own| self.age_of_own(own, &self.policy).is_stale()) {
+    fn told(&self, Fetched { found, own, .. }: Fetched, missed: Missed, policy: &Policy) -> Read {
+        match own.filter(|own| self.age_of_own(own, policy).is_stale()) {
             Some(own) => self.without_cluster(own),
             None => (bytes(found), Some(missed)),
         }
@@ -337,20 +373,24 @@ impl Fetching {
 
     /// What is known of a key once the cluster has answered. Kept if it may be. It fails where a deferred write hides the value.
     pub async fn fetch(&self, key: &Bytes) -> Result<Found, Error> {
-        let Fetched { found, own } = self.ask(key).await?;
+        let Fetched { found, own, .. } = self.ask(key).await?;
         if own.as_ref().is_some_and(|own| own.content.is_none()) {
             return Err(Error::Unserved("a write of the key is still deferred".into()));
         }
         Ok(own.unwrap_or(found))
     }
 
-    /// What is known of a key, and what it is good for. The cluster's answer is current for who asked, however long it took.
-    pub(crate) async fn fetch_aged(&self, key: &Bytes, policy: &Policy) -> Result<(Age, Found), Error> {
-        let Fetched { found, own } = self.ask(key).await?;
+    /// What is known of a key, what it is good for, and its stamp. The cluster's answer is current for who asked, however long it took.
+    pub(crate) async fn fetch_aged(
+        &self,
+        key: &Bytes,
+        policy: &Policy,
+    ) -> Result<(Age, Found, Option<Position>), Error> {
+        let Fetched { found, own, stamp } = self.ask(key).await?;
         // Beside a deferred write, a value is found only if both agree.
         Ok(match own.filter(|_| found.content.is_none()) {
-            Some(own) => (self.age_of_own(&own, policy), own),
-            None => (policy.age(&found, Duration::MAX, self.now()), found),
+            Some(own) => (self.age_of_own(&own, policy), own, None),
+            None => (policy.age(&found, Duration::MAX, self.now()), found, stamp),
         })
     }
 
@@ -402,14 +442,14 @@ impl Fetching {
             let heard = Found { verified_at: self.l1.verified_at(shard), ..own.clone() };
             if !is_overtaken && recovery.is_told(&self.l1, key) && self.l1.is_vouched_for(&heard, self.now())
             {
-                return Ok(Some(Fetched { found: own, own: None }));
+                return Ok(Some(Fetched { found: own, own: None, stamp: None }));
             }
             let unheard = taken_at.saturating_sub(self.max_staleness + Duration::from_micros(1));
             let own = Found { verified_at: Some(unheard), ..own };
             // Any other value may be the very one that this process has replaced.
             let agreed =
                 there.filter(|there| own.content.as_ref().map(Content::bytes) == Some(there.bytes()));
-            return Ok(Some(Fetched { found: found(agreed, None), own: Some(own) }));
+            return Ok(Some(Fetched { found: found(agreed, None), own: Some(own), stamp: None }));
         }
         if was_deferred {
             return Ok(None);
@@ -421,7 +461,8 @@ impl Fetching {
             // What is here may be older than what this read returns.
             None => self.l1.forget(key),
         }
-        Ok(Some(Fetched { found: found(there, expires_at), own: None }))
+        let stamp = answer.stamp.map(|(position, _)| position);
+        Ok(Some(Fetched { found: found(there, expires_at), own: None, stamp }))
     }
 
     /// Tells the breaker whether a shard has answered.

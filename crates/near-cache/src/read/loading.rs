@@ -28,7 +28,7 @@ use crate::failure::Doing;
 use crate::memory::content::{Content, Stored};
 use crate::policy::{Age, Policy};
 use crate::read::fetching::{Fetching, count};
-use crate::read::flights::{Flights, Lead, Place};
+use crate::read::flights::{Flights, Join, Lead, Place};
 use crate::read::lease::{Lease, Turn};
 use crate::read::slot_versions::SlotVersions;
 use crate::write::recovering::{Begun, Recovering, Sent, Write};
@@ -143,6 +143,8 @@ pub struct Loading {
     room: Arc<Semaphore>,
     events: Events,
     slot_versions: SlotVersions,
+    /// Each load has a clone from when its callers get the value until that is stored.
+    storing: Arc<()>,
 }
 
 /// What is here of a key.
@@ -172,6 +174,8 @@ struct Task {
     policy: Policy,
     load: Load,
     here: Here,
+    /// When `here` was true, if this task has fetched it.
+    stamp: Option<Position>,
     readable: Readable,
     shard: u32,
     /// It is worth asking.
@@ -194,7 +198,13 @@ impl Loading {
             room,
             events,
             slot_versions: SlotVersions::default(),
+            storing: Arc::default(),
         }
+    }
+
+    /// Whether a value that its callers already have is on its way to the cluster.
+    pub(crate) fn is_storing(&self) -> bool {
+        Arc::strong_count(&self.storing) > 1
     }
 
     /// What is here; that the cluster has no such key says nothing of the source.
@@ -261,7 +271,17 @@ impl Loading {
                 load.0.lock().before = here.content.clone();
                 let work = work(load.clone());
                 let (loading, policy, here) = (self.clone(), policy.clone(), here.clone());
-                let task = Task { loading, policy, load, here, readable, shard, asks, is_patient: false };
+                let task = Task {
+                    loading,
+                    policy,
+                    load,
+                    here,
+                    stamp: None,
+                    readable,
+                    shard,
+                    asks,
+                    is_patient: false,
+                };
                 tokio::spawn(async move {
                     task.run(lead, work).await;
                     drop((room, pin));
@@ -269,26 +289,39 @@ impl Loading {
                 join
             }
         };
+        self.await_load(key, joined, here, policy).await
+    }
+
+    /// Waits for a load. A stale value takes its place if it fails or is slow, unless the key has changed meanwhile.
+    async fn await_load(&self, key: &[u8], joined: Join<Loaded>, here: Here, policy: &Policy) -> Loaded {
+        let Fetching { counts, breaker, .. } = &*self.fetching;
         let patience = match here.age {
             Age::Due => {
                 count(&counts.hits);
                 return here.loaded(From::Here);
             }
-            Age::Unheard if breaker.is_open(shard) => Duration::ZERO,
+            Age::Unheard if breaker.is_open(self.fetching.shard_of(key)) => Duration::ZERO,
             Age::Unheard | Age::Over => policy.soft_timeout,
             _ => policy.hard_timeout,
         };
         count(&counts.misses);
-        let outcome = match timeout(patience, joined.outcome()).await {
+        let mut load = pin!(joined.outcome());
+        let mut waited = timeout(patience, &mut load).await;
+        let has_value = matches!(waited, Ok(Some(Ok(_))));
+        if !has_value && here.age.is_stale() {
+            if self.fetching.is_last_value(key, &here.content, None) {
+                count(&counts.stale);
+                return here.loaded(From::Stale);
+            }
+            if waited.is_err() {
+                waited = timeout(policy.hard_timeout.saturating_sub(patience), load).await;
+            }
+        }
+        match waited {
             Ok(Some(outcome)) => outcome,
             Ok(None) => Err(Error::unloaded("the loader has panicked".into())),
             Err(_) => Err(Error::Unserved("the loader takes longer; it goes on".into())),
-        };
-        if outcome.is_err() && here.age.is_stale() {
-            count(&counts.stale);
-            return here.loaded(From::Stale);
         }
-        outcome
     }
 }
 
@@ -313,6 +346,7 @@ impl Task {
         let (is_refresh, error) = (self.here.content.is_some(), outcome.as_ref().err().cloned());
         match outcome {
             Ok(content) => {
+                let _storing = self.loading.storing.clone();
                 lead.tell(Ok((content.clone(), From::Source)));
                 self.keep(&key, content, begun, since).await;
                 drop(lead); // who hears of it and reads the key is not to join this load
@@ -320,11 +354,26 @@ impl Task {
             Err(error) => {
                 let Fetching { l1, .. } = &*self.loading.fetching;
                 l1.spare(&key, self.loading.fetching.now() + TRY_AGAIN);
-                lead.land(self.here.unless_gone(error));
+                lead.land(self.fall_back(&key, error).await);
             }
         }
         self.loading.events.tell(|| Event::Loaded { key, is_refresh, error });
         self.give_back(lease).await;
+    }
+
+    /// What the callers of a failed loader get. If the key has changed during the load, only the cluster's new value will do.
+    async fn fall_back(&mut self, key: &Bytes, error: Error) -> Loaded {
+        if self.here.age != Age::Gone && self.is_superseded(key) {
+            self.here = Here { content: None, age: Age::Gone, vouched_for: false };
+            if let Some(found) = self.without_source(key).await {
+                return found;
+            }
+        }
+        self.here.unless_gone(error)
+    }
+
+    fn is_superseded(&self, key: &[u8]) -> bool {
+        !self.loading.fetching.is_last_value(key, &self.here.content, self.stamp)
     }
 
     async fn give_back(&self, lease: Option<Lease>) {
@@ -388,13 +437,15 @@ impl Task {
             true => self.in_time(fetching.fetch_aged(key, &self.policy)).await,
             false => None,
         };
-        let Some((age, found)) = fetched else {
+        let Some((age, found, stamp)) = fetched else {
             self.is_patient = false;
-            return (self.here.age == Age::Unheard).then(|| self.here.loaded(From::Stale));
+            let is_usable = self.here.age == Age::Unheard && !self.is_superseded(key);
+            return is_usable.then(|| self.here.loaded(From::Stale));
         };
         let content = found.content.filter(self.readable);
         self.here.age = if content.is_some() { age } else { Age::Gone };
         self.here.content = content.clone();
+        self.stamp = stamp;
         self.load.0.lock().before = content;
         matches!(self.here.age, Age::Fresh | Age::Due).then(|| self.here.loaded(From::Cluster))
     }

@@ -2,6 +2,7 @@
 
 pub mod batch;
 pub mod cancellation;
+pub(crate) mod closing;
 pub mod fence;
 pub mod immediate;
 pub mod newest;

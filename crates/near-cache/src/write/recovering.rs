@@ -169,7 +169,8 @@ impl Recovering {
                 Ok(Sent::Now)
             }
             Err(error @ (Error::Unserved(_) | Error::Uncertain(_))) => {
-                trying.number.map(|_| Sent::Later).ok_or(error)
+                let is_deferred = trying.number.is_some() && self.fetching.recovery.lock().defers();
+                if is_deferred { Ok(Sent::Later) } else { Err(error) }
             }
             Err(error) => {
                 trying.attempt = Attempt::Refused;

@@ -340,6 +340,34 @@ impl Recovery {
         }
     }
 
+    /// Whether a write of the application, as opposed to a loaded value, is remembered.
+    pub(crate) fn has_writes(&self) -> bool {
+        self.intents.values().any(|intent| !intent.is_loaded)
+    }
+
+    /// Whether a write that fails can be deferred.
+    pub(crate) fn defers(&self) -> bool {
+        self.bounds.max_intents > 0
+    }
+
+    /// Gives up what is deferred, and defers nothing from now on. Returns the keys of the application's writes among that.
+    pub(crate) fn close(&mut self, l1: &L1) -> Vec<Bytes> {
+        self.bounds.max_intents = 0;
+        let mut lost = Vec::new();
+        for key in self.order.clone().into_values() {
+            let intent = &self.intents[&key];
+            // A first attempt tells its own caller how it ends.
+            if intent.stage == Stage::First && intent.deferred.is_none() {
+                continue;
+            }
+            if !intent.is_loaded {
+                lost.push(key.clone());
+            }
+            self.give_up(l1, &key);
+        }
+        lost
+    }
+
     /// To be called with each push that the cache has taken in, before an intent is made or judged.
     pub fn heard(&mut self, push: &Push) {
         let Push::Keys { to, keys, .. } = push else { return };
@@ -426,6 +454,9 @@ impl Recovery {
             _ => false,
         };
         if let Some(mut intent) = intent.clone().filter(has_to_wait) {
+            if !self.defers() {
+                return self.give_up(l1, key);
+            }
             self.remove(key);
             if attempt == Attempt::Refused {
                 intent.content = None;

@@ -7,7 +7,7 @@
 
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -100,6 +100,8 @@ impl Issued {
 struct Deferred {
     queue: VecDeque<(Bytes, Vec<Part>)>,
     keys: HashSet<Bytes>,
+    /// Those that have left the queue for another attempt.
+    retrying: Vec<Bytes>,
 }
 
 /// One cache's tokens, and its checks that wait for the cluster.
@@ -109,6 +111,8 @@ pub struct Tokens {
     deferred: Mutex<Deferred>,
     max_deferred: usize,
     has_deferred: Notify,
+    /// Checks that are under way.
+    running: AtomicUsize,
     loading: Arc<Loading>,
     reporter: Reporter,
 }
@@ -117,7 +121,15 @@ impl Tokens {
     /// Knows no token yet.
     pub fn new(loading: Arc<Loading>, reporter: Reporter, max_deferred: usize) -> Self {
         let (deferred, has_deferred) = Default::default();
-        Self { issued: Issued::new(), deferred, max_deferred, has_deferred, loading, reporter }
+        Self {
+            issued: Issued::new(),
+            deferred,
+            max_deferred,
+            has_deferred,
+            running: AtomicUsize::new(0),
+            loading,
+            reporter,
+        }
     }
 
     /// The application gets a name with this token.
@@ -130,6 +142,7 @@ impl Tokens {
     /// The check that a write of this key needs, if any.
     pub fn check(&self, key: &[u8]) -> Option<Check<'_>> {
         let parts = self.issued.parts(key, MAX_DEPTH)?;
+        self.running.fetch_add(1, Ordering::Relaxed);
         Some(Check { tokens: self, key: Bytes::copy_from_slice(key), parts })
     }
 
@@ -156,14 +169,33 @@ impl Tokens {
             {
                 self.reporter.report(Doing::Writing, None, error);
             }
+            self.deferred.lock().retrying.clear();
             sleep(jittered(RETRY)).await;
         }
+    }
+
+    /// Whether no check is under way or deferred.
+    pub fn is_idle(&self) -> bool {
+        let deferred = self.deferred.lock();
+        deferred.queue.is_empty() && self.running.load(Ordering::Relaxed) == 0
+    }
+
+    /// Gives up the deferred checks, and returns their keys.
+    pub fn give_up(&self) -> impl Iterator<Item = Bytes> {
+        let Deferred { keys, retrying, .. } = std::mem::take(&mut *self.deferred.lock());
+        keys.into_iter().chain(retrying)
+    }
+
+    fn defers(&self) -> bool {
+        self.loading.fetching.recovery.lock().defers()
     }
 
     fn next_deferred(&self) -> Option<Check<'_>> {
         let mut deferred = self.deferred.lock();
         let (key, parts) = deferred.queue.pop_front()?;
         deferred.keys.remove(&key);
+        deferred.retrying.push(key.clone());
+        self.running.fetch_add(1, Ordering::Relaxed);
         Some(Check { tokens: self, key, parts })
     }
 
@@ -201,7 +233,7 @@ impl Check<'_> {
     /// Removes the key under its present name, if that is another. The source must have been changed before.
     pub async fn run(mut self) -> Result<Sent, Error> {
         let outcome = self.remove_present().await;
-        if self.tokens.max_deferred > 0 && matches!(outcome, Err(Error::Unserved(_) | Error::Uncertain(_))) {
+        if matches!(outcome, Err(Error::Unserved(_) | Error::Uncertain(_))) && self.tokens.defers() {
             return Ok(Sent::Later);
         }
         self.parts.clear();
@@ -224,12 +256,10 @@ impl Check<'_> {
 
 impl Drop for Check<'_> {
     fn drop(&mut self) {
-        if self.parts.is_empty() {
-            return;
-        }
-        let Tokens { deferred, max_deferred, has_deferred, reporter, .. } = self.tokens;
+        let Tokens { deferred, max_deferred, has_deferred, running, reporter, .. } = self.tokens;
         let mut deferred = deferred.lock();
-        if deferred.keys.contains(&self.key) {
+        running.fetch_sub(1, Ordering::Relaxed);
+        if self.parts.is_empty() || deferred.keys.contains(&self.key) {
             return;
         }
         if deferred.keys.len() >= *max_deferred {

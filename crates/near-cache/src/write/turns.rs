@@ -70,6 +70,11 @@ impl Turns {
         self.0.lock().get(key).is_some_and(|line| line.is_busy)
     }
 
+    /// Whether no write of any key runs or waits for its turn.
+    pub fn is_idle(&self) -> bool {
+        self.0.lock().is_empty()
+    }
+
     /// A place behind the key's other writes.
     pub fn ticket(self: &Arc<Self>, key: &Bytes, class: Class) -> Ticket {
         let (sender, turn) = watch::channel(Turn::Reserved);

@@ -98,7 +98,7 @@ fn read(fetching: &Fetching) -> Read {
 fn read_as(fetching: &Fetching, was_deferred: bool, there: &str) -> Read {
     let answer = Answer { frame: Frame::Bulk(there.into()), stamp: Some((AT, -1)) };
     let fetched = fetching.take_in(&Bytes::from_static(b"k"), was_deferred, Ok((answer, Instant::now())));
-    fetching.told(fetched.unwrap().unwrap(), Missed::Unverified)
+    fetching.told(fetched.unwrap().unwrap(), Missed::Unverified, &fetching.policy)
 }
 
 #[test]
@@ -187,10 +187,12 @@ fn a_deferred_write_outlasts_its_entry_until_the_stream_reports_a_change() {
         for push in [&named, &slot_has_left()] {
             let fetching = vouched_for();
             lose(&fetching);
-            assert!(matches!(fetching.look(&KEY), Coming::Here((Some(own), None)) if own == "own"));
+            assert!(
+                matches!(fetching.look(&KEY, &fetching.policy), Coming::Here((Some(own), None)) if own == "own")
+            );
             fetching.l1.take(push, None).unwrap();
             fetching.recovery.lock().heard(push);
-            assert!(matches!(fetching.look(&KEY), Coming::Away(_, Missed::Absent, None)));
+            assert!(matches!(fetching.look(&KEY, &fetching.policy), Coming::Away(_, Missed::Absent, None)));
         }
     }
 }
@@ -199,7 +201,7 @@ fn a_deferred_write_outlasts_its_entry_until_the_stream_reports_a_change() {
 fn a_write_of_unknown_outcome_takes_a_deferred_one_out_of_the_cache() {
     let fetching = vouched_for();
     fetching.doubt(&KEY);
-    assert!(matches!(fetching.look(&KEY), Coming::Away(_, Missed::Absent, None)));
+    assert!(matches!(fetching.look(&KEY, &fetching.policy), Coming::Away(_, Missed::Absent, None)));
 }
 
 #[test]
@@ -212,7 +214,7 @@ fn another_shards_stream_does_not_confirm_a_deferred_write() {
 
 #[tokio::test]
 async fn a_deferred_value_that_the_cluster_has_needs_no_load() {
-    let (age, found) = with_node(|_| "own").await.fetch_aged(&KEY, &Policy::default()).await.unwrap();
+    let (age, found, _) = with_node(|_| "own").await.fetch_aged(&KEY, &Policy::default()).await.unwrap();
     assert_eq!((age, bytes(found)), (Age::Fresh, Some("own".into())));
 }
 
