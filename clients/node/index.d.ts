@@ -17,7 +17,7 @@ export interface Options {
   ttlMs?: number;
   /** How long it is remembered that a loader found nothing (30,000). */
   absentTtlMs?: number;
-  /** For so long after its time the last value known here is served if the cluster or a loader fails (0: never). */
+  /** For so long after its time a value is served if the cluster or a loader fails, unless it was deleted or overwritten (0: never). */
   staleForMs?: number;
   /** Who has such a value waits for the cluster so long (100). */
   softTimeoutMs?: number;
@@ -38,6 +38,8 @@ export interface Options {
    * and their user must be allowed to run scripts.
    */
   newestWins?: boolean;
+  /** A miss returns the loader's value as the codec decodes it, as a hit does: with JSON a `Date` is text both times (false). */
+  decodeLoaded?: boolean;
   /** How values are written in the cluster (JSON). */
   codec?: { encode(value: any): string; decode(text: string): any };
   /** Where `changed` and `dropped` go on from after a restart: what {@link NearCache.positions} gave, or a store that the cache keeps up. */
@@ -276,10 +278,15 @@ export class NearCache extends EventEmitter<Events> {
 
   stats(): Stats;
 
-  /** Ends the cache's own connections, and workers behind what they are storing. What waits to be written here is lost. */
-  close(): void;
+  /**
+   * Finishes the writes that were accepted, saves the positions, and ends the cache's own connections and its workers. A deferred write
+   * that cannot be finished is reported by `ended` and `error`.
+   *
+   * Returns a `Promise<void>` that never rejects. It is typed `any` so that subclasses and mocks that return nothing compile.
+   */
+  close(): any;
 
-  /** Saves the positions in their store now. `close` begins that too, but cannot wait for it. A failure is an `error` event. */
+  /** Saves the positions in their store now. `close` does that too. A failure is an `error` event. */
   savePositions(): Promise<void>;
 }
 

@@ -10,15 +10,21 @@ const MAX_KEYS = 10_000;
 const AT_ONCE = 1_000;
 
 /**
- * Does something for each item, and fails as the first that did, once all were tried.
- * @template T, R @param {T[]} items @param {(item: T) => Promise<R>} act
+ * Takes the place of an item's call in the order now, and starts it when `ready`.
+ * @template T @typedef {<R>(item: T, start: () => Promise<R>, ready: Promise<unknown>) => Promise<R>} Reserve
  */
-export async function forAll(items, act) {
-  const outcomes = [];
-  for (let from = 0; from < items.length; from += AT_ONCE) {
-    outcomes.push(...(await Promise.allSettled(gather(() => items.slice(from, from + AT_ONCE).map(act)))));
+
+/**
+ * Does something for each item, and fails as the first that did, once all were tried.
+ * @template T, R @param {T[]} items @param {(item: T) => Promise<R>} act @param {Reserve<T>} reserve
+ */
+export async function forAll(items, act, reserve = (_, start, ready) => ready.then(start)) {
+  const portions = [Promise.allSettled(gather(() => items.slice(0, AT_ONCE).map(act)))];
+  for (let from = AT_ONCE; from < items.length; from += AT_ONCE) {
+    const ready = portions[portions.length - 1];
+    portions.push(Promise.allSettled(items.slice(from, from + AT_ONCE).map(async (item) => reserve(item, () => act(item), ready))));
   }
-  return outcomes.map((outcome) => {
+  return (await Promise.all(portions)).flat().map((outcome) => {
     if (outcome.status === "rejected") throw outcome.reason;
     return outcome.value;
   });
@@ -33,14 +39,16 @@ export const together = (sent) => (sent.includes("later") ? "later" : "now");
 export class Batch {
   #cache;
   #prepare;
+  #reserve;
   /** The last of each key, by its id. @type {Map<string, { value: any, send(): Promise<Sent> }>} */
   #writes = new Map();
   #hasEnded = false;
 
-  /** @param {NearCache} cache @param {Prepare} prepare */
-  constructor(cache, prepare) {
+  /** @param {NearCache} cache @param {Prepare} prepare @param {Reserve<[id: string, write: unknown]>} reserve */
+  constructor(cache, prepare, reserve) {
     this.#cache = cache;
     this.#prepare = prepare;
+    this.#reserve = reserve;
   }
 
   /** @param {Key} key @param {any} value @param {Lifetime} [lifetime] */
@@ -61,11 +69,11 @@ export class Batch {
   }
 
   async commit() {
-    return together(await forAll(this.#end(), ([, { send }]) => send()));
+    return together(await forAll(this.#end(), ([, { send }]) => send(), this.#reserve));
   }
 
   async abort() {
-    return together(await forAll(this.#end(), ([id]) => this.#cache.delete(nameOf(id))));
+    return together(await forAll(this.#end(), ([id]) => this.#cache.delete(nameOf(id)), this.#reserve));
   }
 
   /** @param {string} id @param {unknown} value @param {() => Promise<Sent>} send */

@@ -14,7 +14,7 @@ import { LRUCache } from "lru-cache";
 import { Batch, forAll, together } from "./batch.js";
 import { Content, UndecodableError } from "./content.js";
 import { DeferredLoads } from "./deferred_loads.js";
-import { Drain } from "./drain.js";
+import { Drain, accept } from "./drain.js";
 import { MisdirectedError, isRefused, reporter } from "./errors.js";
 import { Flights } from "./flights.js";
 import { Follower } from "./follower.js";
@@ -24,6 +24,7 @@ import { L1 } from "./l1.js";
 import { Link } from "./link.js";
 import { Loads, MAX_LOADS } from "./loads.js";
 import { Newest } from "./newest.js";
+import { orderOf } from "./order.js";
 import { readAt } from "./position.js";
 import { Recovery } from "./recovery.js";
 import { Remote } from "./remote.js";
@@ -34,6 +35,7 @@ import { Tokens } from "./tokens.js";
 import { within } from "./within.js";
 import { WriteBehind } from "./write_behind.js";
 import { Writer } from "./writer.js";
+import { WrittenValues } from "./written_values.js";
 
 export { PositionFile } from "./position_file.js";
 
@@ -59,6 +61,7 @@ const DEFAULTS = {
   leaseMs: 5_000,
   maxIntents: 10_000,
   newestWins: false,
+  decodeLoaded: false,
   codec: { encode: JSON.stringify, decode: JSON.parse },
 };
 
@@ -66,6 +69,9 @@ const DEFAULTS = {
 const RETRY_MS = 1_000;
 /** Keys that are known to hold a scope's word. A scope names its key again before each use. */
 const MAX_SCOPES = 10_000;
+
+/** @typedef {{ value: any, source: "near" | "cluster" | "loader" | "stale" }} Read */
+/** What may be served as stale: decoded, or as text. @typedef {{ value?: unknown, text?: string, retryAt: number }} Last */
 
 /** @param {{ value: any }} read */
 const valueOf = ({ value }) => value;
@@ -95,10 +101,22 @@ export class NearCache extends EventEmitter {
   #deferred;
   #recovery;
   #writer;
+  #values;
+  #order;
   #drain;
   #startup;
   #isStarting = false;
+  /** From the call of `close` on. */
   #closing = new AbortController();
+  /** From when accepted work has ended. */
+  #closed = new AbortController();
+  /** @type {Promise<void> | undefined} */
+  #ending;
+  /** @type {import("./batch.js").Reserve<[id: string, write: unknown]>} */
+  #reserveWrite = ([id], start, ready) => {
+    const key = this.#idOf(nameOf(id));
+    return this.#order.holdLane(key, this.#order.enqueue(key, start, ready));
+  };
   /** @type {Tell} */
   #tell = (name, ...told) => {
     if (this.listenerCount(name)) process.nextTick(() => this.emit(name, .../** @type {any} */ (told)));
@@ -126,15 +144,19 @@ export class NearCache extends EventEmitter {
     const audience = { change: this.#change.bind(this), changeSlots: this.#changeSlots.bind(this) };
     const link = new Link(client, { id, name }, report);
     const follower = (this.#follower = new Follower(remote.client, link, audience, this.#tell, report));
+    const order = (this.#order = orderOf(client, remote.client !== client));
+    const closing = this.#closing.signal;
+    const values = (this.#values = new WrittenValues(this.#options, { remote, follower, closed: closing }));
     // A scope's token that was made up in an outage is nobody else's.
     const mayStore = (/** @type {string} */ key) => !this.#scopes?.has(key) && !recovery.waiting(key, performance.now());
     /** @type {Writer["storeLoaded"]} */
     const store = (...what) => this.#writer.storeLoaded(...what);
-    this.#deferred = new DeferredLoads(this.#options, { remote, follower, mayStore, store, forget: this.#forget.bind(this), closed: this.#closing.signal, report });
+    this.#deferred = new DeferredLoads(this.#options, { remote, follower, mayStore, store, values, forget: this.#forget.bind(this), closed: closing, report });
     this.#loads = new Loads(remote, follower, this.#options, {
       forget: (key) => this.#forget(key),
       loaded: (key, error) => this.#tell("loaded", String(this.#keyOf(key)), error),
       deferred: this.#deferred,
+      values,
       store,
       uncached: (error) => this.#reportRefusal(error, "a value was not cached"),
     });
@@ -144,10 +166,14 @@ export class NearCache extends EventEmitter {
     const written = (/** @type {string} */ key) => {
       this.#loads.leave(key);
       this.#deferred.drop(key);
+      values.drop(key);
       this.#forget(key);
     };
-    this.#writer = new Writer({ remote, follower, recovery, newest, options: this.#options, closed: this.#closing.signal, written, report });
-    this.#drain = new Drain(client, () => (remote.client.status === "reconnecting" ? [] : [...this.#writer.underWay.values()]));
+    this.#writer = new Writer({ remote, follower, recovery, newest, order, values, options: this.#options, closing, closed: this.#closed.signal, written, report });
+    this.#drain = new Drain(this, client, () => {
+      order.flush();
+      return order.size + recovery.size;
+    });
     if (!given.positions && !given.onFirstSync && !given.onColdStart) return;
     this.#startup = new Startup(given, follower, report);
     this.#isStarting = true;
@@ -165,7 +191,7 @@ export class NearCache extends EventEmitter {
 
   /** @param {Iterable<Key>} keys */
   getMany(keys) {
-    return forAll([...keys], (key) => this.get(key));
+    return forAll([...keys], (key) => this.get(key), (key, start, ready) => this.#order.enqueue(this.#idOf(key), start, ready));
   }
 
   /** @param {Key} key @param {Loader<any, any>} load @param {Policy} [policy] */
@@ -191,7 +217,7 @@ export class NearCache extends EventEmitter {
   /** @param {Iterable<readonly [Key, any]>} entries @param {Lifetime} [lifetime] */
   async setMany(entries, lifetime) {
     const writes = new Map(Array.from(entries, ([key, value]) => [idOf(key), this.#prepare(key, value, lifetime)]));
-    return together(await forAll([...writes.values()], (send) => send()));
+    return together(await forAll([...writes], ([, send]) => send(), this.#reserveWrite));
   }
 
   /** @param {Key} key */
@@ -202,19 +228,19 @@ export class NearCache extends EventEmitter {
 
   /** @param {(batch: Batch) => unknown} [request] @returns {any} */
   batch(request) {
-    const batch = new Batch(this, this.#prepare.bind(this));
+    const batch = new Batch(this, this.#prepare.bind(this), this.#reserveWrite);
     if (!request) return batch;
     const failed = async (/** @type {unknown} */ error) => {
       await batch.abort().catch((cause) => this.#report(cause, "the keys of a failed batch were not removed"));
       throw error;
     };
-    return (async () => request(batch))().then((result) => batch.commit().then(() => result), failed);
+    return accept(this, (async () => request(batch))().then((result) => batch.commit().then(() => result), failed));
   }
 
   /** @param {Key} given @param {any} value @param {() => Promise<unknown>} store @param {Lifetime} [lifetime] */
   async writeThrough(given, value, store, { ttlMs = this.#options.ttlMs } = {}) {
     const key = this.#idOf(given);
-    const sent = await this.#writer.writeThrough(key, this.#content.encode(value), Math.ceil(ttlMs), async () => {
+    const writing = this.#writer.writeThrough(key, this.#content.encode(value), Math.ceil(ttlMs), async () => {
       try {
         await store();
       } catch (error) {
@@ -223,7 +249,7 @@ export class NearCache extends EventEmitter {
         throw error;
       }
     });
-    return this.#checked(key, Promise.resolve(sent));
+    return accept(this, writing.then((sent) => this.#ofScopes?.tokens.after(key, sent) ?? sent));
   }
 
   /** @param {string} name */
@@ -259,11 +285,24 @@ export class NearCache extends EventEmitter {
   }
 
   close() {
+    return (this.#ending ??= this.#close());
+  }
+
+  async #close() {
     this.#closing.abort();
     this.#hitReports.close();
-    this.#follower.close();
-    this.#drain.close(() => this.#remote.close());
-    this.#startup?.close();
+    const saving = this.#startup?.close();
+    // Keyv calls its store some ticks after the application has called it.
+    if (this.#ofScopes) this.#drain.add(nextTurn().then(() => this.#ofScopes?.tokens.finish()));
+    await this.#drain.close(() => {
+      this.#closed.abort();
+      if (this.#drain.left > this.#recovery.size) this.#report("the cache was closed before all its writes were answered");
+      this.#recovery.giveUpAll("the cache was closed");
+      this.#follower.close();
+      this.#remote.close();
+    });
+    await saving;
+    await nextTurn(); // listeners have heard what was given up
   }
 
   /** @returns {import("./scope.js").Shared} */
@@ -273,7 +312,7 @@ export class NearCache extends EventEmitter {
       remote: this.#remote,
       words: this.#words,
       maxDeferred: this.#options.maxIntents,
-      closed: this.#closing.signal,
+      closed: this.#closed.signal,
       report: this.#report,
       remove: (key) => this.#writer.delete(key),
       learned: (key, token) => token !== this.#l1.findLast(key, performance.now(), Infinity)?.value && this.#forget(key),
@@ -289,7 +328,7 @@ export class NearCache extends EventEmitter {
 
   /** The name of a written key may carry an outdated token. @param {string} key @param {Promise<"now" | "later">} writing */
   #checked(key, writing) {
-    return this.#ofScopes?.tokens.beside(key, writing) ?? writing;
+    return this.#ofScopes ? accept(this, this.#ofScopes.tokens.beside(key, writing)) : writing;
   }
 
   /** @param {Key} key */
@@ -331,6 +370,7 @@ export class NearCache extends EventEmitter {
   /** @param {Log} log @param {string} key @param {number} index */
   #change(log, key, index) {
     this.#l1.change(log, key, index, performance.now());
+    this.#values.change(log, key, index, performance.now());
     this.#recovery.change(log, key, index);
     this.#deferred.drop(key);
     this.#fetches.outdate(key, log, index);
@@ -343,10 +383,11 @@ export class NearCache extends EventEmitter {
 
   /** @param {Log} log @param {import("./keys.js").Ranges} ranges @param {number} index @param {boolean} isAll */
   #changeSlots(log, ranges, index, isAll) {
-    if (isAll) this.#l1.changeAll(log, index, performance.now());
-    else this.#l1.changeSlots(log, ranges, index, performance.now());
+    if (isAll) this.#l1.changeAll(log, index);
+    else this.#l1.changeSlots(log, ranges, index);
     this.#recovery.changeSlots(log, ranges, index);
     const slots = new Set(slotsIn(ranges));
+    this.#values.dropAll((key, own) => (isAll && own === log) || slots.has(slotOf(key)));
     this.#deferred.dropAll((key) => isAll || slots.has(slotOf(key)));
     for (const flights of [this.#fetches, this.#loads]) flights.outdateAll((key) => isAll || slots.has(slotOf(key)));
   }
@@ -373,55 +414,113 @@ export class NearCache extends EventEmitter {
     return this.#lookUp(key, given, load, policy);
   }
 
-  /** Gives a promise only for a miss. @param {string} key @param {Key} given @param {Loader<any, any>} [load] @param {Policy} [policy] */
+  /**
+   * Gives a promise only for a miss.
+   * @param {string} key @param {Key} given @param {Loader<any, any>} [load] @param {Policy} [policy] @returns {Read | Promise<Read>}
+   */
   #lookUp(key, given, load, policy) {
+    if (this.#order.isQueued(key)) return this.#lookUpInOrder(key, given, load, policy);
     const now = performance.now();
-    const unwritten = this.#recovery.waiting(key, now);
+    const unwritten = this.#recovery.waiting(key, now - (policy?.staleForMs ?? this.#options.staleForMs));
     const isNewest = unwritten && unwritten.text !== null && !unwritten.isOvertaken;
     if (unwritten && (isNewest || !load)) return this.#answer("stale", this.#contentOf(key).decode(key, unwritten.text));
-    const entry = unwritten ? undefined : this.#l1.find(key, now);
-    if (!entry || (entry.value === undefined && load)) return this.#miss(key, given, load, policy, unwritten !== undefined);
+    if (unwritten) return this.#miss(key, given, load, policy, true);
+    const entry = this.#l1.find(key, now);
+    if (!entry || (entry.value === undefined && load)) {
+      if (this.#order.isBlocked(key)) return this.#lookUpInOrder(key, given, load, policy);
+      const write = this.#writer.pending.get(key);
+      return write ? this.#readBehind(write, key, given, load, policy) : this.#miss(key, given, load, policy, false);
+    }
     const refreshAt = policy?.refreshAt ?? this.#options.refreshAt;
     if (load && refreshAt < 1) this.#refreshIfDue(entry, refreshAt, now, { key, given, load, policy });
     this.#counts.near++; // by name: the computed one in `#answer` is slow
     return { value: entry.value, source: "near" };
   }
 
+  /** @param {string} key @param {Key} given @param {Loader<any, any>} [load] @param {Policy} [policy] */
+  #lookUpInOrder(key, given, load, policy) {
+    return this.#order.enqueue(key, () => this.#lookUp(key, given, load, policy));
+  }
+
   /**
    * A read that this process cannot answer by itself. `isUnwritten`: a deferred write makes all that is known of the key void.
    * @param {string} key @param {Key} given @param {Loader<any, any> | undefined} load @param {Policy | undefined} policy
-   * @param {boolean} isUnwritten
+   * @param {boolean} isUnwritten @returns {Promise<Read>}
    */
   async #miss(key, given, load, policy, isUnwritten) {
-    const [now, content] = [performance.now(), this.#contentOf(key)];
-    const last = this.#deferred.find(key, now, policy?.staleForMs) ?? (isUnwritten ? undefined : this.#l1.findLast(key, now, policy?.staleForMs));
+    const now = performance.now();
+    const content = this.#contentOf(key);
+    const findLast = this.#lastOf(key, now, policy, isUnwritten);
+    const last = findLast();
     const breaker = this.#remote.breakerOf(key);
-    if (last && (isUnwritten || (load && now < last.retryAt) || !breaker.admits(now))) return this.#answer("stale", last.value);
+    if (last && (isUnwritten || (load && now < last.retryAt) || !breaker.admits(now))) return this.#answerStale(key, last);
 
-    let isLoading = false;
     let isAway = isUnwritten || (!last && load !== undefined && !breaker.admits(now));
     try {
-      // A write takes several requests, so the connection alone would not keep a read behind it. A turn later it has voided older fetches.
-      const writing = !last && !isAway && !breaker.isOpen && this.#writer.underWay.get(key);
-      if (writing) await within("the cluster", writing, this.#options.softTimeoutMs).then(nextTurn, () => {});
       const isPatient = !last && !(load && breaker.isOpen);
-      const fetched = isAway ? undefined : await this.#fetch(key, content, breaker, isPatient).catch((error) => {
-        if (load && error instanceof UndecodableError) return; // what is loaded takes its place
-        if (last || load) this.#reportRefusal(error, "a value was not read from the cluster");
-        if (last || !load) throw error;
-        isAway = true; // with nothing at hand the loader is asked all the same
-      });
+      const fetched = isAway ? undefined : await this.#fetch(key, content, breaker, isPatient);
       if (fetched !== undefined || !load) return this.#answer("cluster", fetched);
-      isLoading = true;
-      const { loadSoftTimeoutMs = this.#options.loadSoftTimeoutMs, loadHardTimeoutMs = this.#options.loadHardTimeoutMs } = policy ?? {};
-      const patience = Math.min(last ? loadSoftTimeoutMs : Infinity, loadHardTimeoutMs);
-      if (patience < Infinity && this.#loads.size >= MAX_LOADS) throw new Error(`${MAX_LOADS} keys are being loaded`);
-      return this.#answer("loader", await within("the loader", this.#loads.join({ key, given, load, content, policy, isAway }), patience));
     } catch (error) {
-      if (!last || error instanceof UndecodableError) throw error;
-      if (isLoading) last.retryAt = performance.now() + RETRY_MS;
-      return this.#answer("stale", last.value);
+      // What is loaded takes the place of a value that cannot be decoded.
+      isAway = !(error instanceof UndecodableError);
+      if (last || load) this.#reportRefusal(error, "a value was not read from the cluster");
+      if (last && isAway) return findLast() === last ? this.#answerStale(key, last) : this.#lookUp(key, given, load, policy);
+      if (!load) throw error;
     }
+    return this.#load({ key, given, load, content, policy, isAway }, findLast);
+  }
+
+  /** Asks the loader, and falls back on the last value. @param {Job} job @param {() => Last | undefined} findLast */
+  async #load(job, findLast) {
+    const { loadSoftTimeoutMs = this.#options.loadSoftTimeoutMs, loadHardTimeoutMs = this.#options.loadHardTimeoutMs } = job.policy ?? {};
+    const softMs = findLast() ? loadSoftTimeoutMs : Infinity;
+    try {
+      if (Math.min(softMs, loadHardTimeoutMs) < Infinity && this.#loads.size >= MAX_LOADS) throw new Error(`${MAX_LOADS} keys are being loaded`);
+      const loading = within("the loader", this.#loads.join(job), loadHardTimeoutMs);
+      return this.#answer("loader", await within("the loader", loading, softMs).catch((error) => (findLast() ? Promise.reject(error) : loading)));
+    } catch (error) {
+      const last = findLast();
+      if (!last || error instanceof UndecodableError) throw error;
+      last.retryAt = performance.now() + RETRY_MS;
+      return this.#answerStale(job.key, last);
+    }
+  }
+
+  /**
+   * Gives how to find the last value for a read that begins `now`. The read looks again after each wait, in which the key may be deleted.
+   * @param {string} key @param {number} now @param {Policy | undefined} policy @param {boolean} isUnwritten @returns {() => Last | undefined}
+   */
+  #lastOf(key, now, policy, isUnwritten) {
+    const staleForMs = policy?.staleForMs ?? this.#options.staleForMs;
+    const loaded = this.#deferred.find(key, now, staleForMs);
+    if (!loaded) return () => (isUnwritten ? undefined : (this.#l1.findLast(key, now, staleForMs) ?? this.#values.find(key, now, staleForMs)));
+    const newestChange = () => loaded.log?.newestChange(key, slotOf(key));
+    const known = newestChange();
+    return () => (newestChange() === known ? loaded : undefined);
+  }
+
+  /** @param {string} key @param {Last} last */
+  #answerStale(key, last) {
+    return this.#answer("stale", "value" in last ? last.value : this.#contentOf(key).decode(key, last.text ?? null));
+  }
+
+  /**
+   * A read behind a write of this cache gets that write's value, so later writes need not wait for it. If another client may have written
+   * since, it asks the cluster, and they do wait.
+   * @param {import("./writer.js").Pending} write @param {string} key @param {Key} given @param {Loader<any, any>} [load] @param {Policy} [policy]
+   */
+  #readBehind({ text, outcome, log, index, at }, key, given, load, policy) {
+    const { maxStalenessMs, softTimeoutMs, staleForMs } = this.#options;
+    const isNewest = performance.now() - at < maxStalenessMs && !(log && log.newestChange(key, slotOf(key)) > index);
+    const isPatient = !(policy?.staleForMs ?? staleForMs) && !(load && this.#remote.breakerOf(key).isOpen);
+    const ended = isPatient ? outcome : within("the cluster", outcome, softTimeoutMs).catch(() => "later");
+    const reading = ended.then((sent) => {
+      const isKnown = (sent === "later" || (sent === "now" && isNewest)) && (text !== null || !load);
+      if (!isKnown) return this.#miss(key, given, load, policy, sent === "later");
+      return this.#answer(sent === "now" ? "cluster" : "stale", this.#contentOf(key).decode(key, text));
+    });
+    if (!isNewest) this.#order.holdKey(key, ended);
+    return reading;
   }
 
   /**
@@ -432,7 +531,7 @@ export class NearCache extends EventEmitter {
   async #fetch(key, content, breaker, isPatient) {
     const { hardTimeoutMs, softTimeoutMs } = this.#options;
     const start = this.#fetchAndKeep.bind(this, key, content);
-    const flight = this.#fetches.join(key, this.#follower.logAt(key), performance.now(), start);
+    const flight = this.#order.read(key, this.#fetches.join(key, this.#follower.logAt(key), performance.now(), start));
     if (isPatient) return flight;
     const { isOpen } = breaker;
     return within("the cluster", flight, isOpen ? 0 : Math.min(softTimeoutMs, hardTimeoutMs)).catch((error) => {
@@ -447,15 +546,29 @@ export class NearCache extends EventEmitter {
     const { history, index, replies } = await this.#remote.send(key, (client) => readAt(client, slot, ["pttl", name], ["get", name]), { isRead: true });
     const [ttl, text] = [Number(replies[0]), replies[1]];
     if (text !== null) this.#deferred.drop(key);
+    // A read that has waited for one write may end while the next is under way.
+    const isNewest = isCurrent() && !this.#writer.pending.has(key);
+    if (isNewest) this.#supersede(key, text);
     const value = content.decode(key, text);
     const log = this.#follower.logOf(history, key, slot);
     log?.breaker.answered(performance.now());
     place(log, index);
-    if (log && isCurrent()) {
+    if (log && isNewest) {
       const read = { value, bytes: text?.length ?? 0, log, index, askedAt, ttl: ttl < 0 ? Infinity : ttl };
       if (this.#l1.keep(key, read, performance.now())) log.confirm(index);
     }
     return value;
+  }
+
+  /** A fetch has found this text, so the last value is void unless it has merely expired. @param {string} key @param {string | null} text */
+  #supersede(key, text) {
+    if (text === null) {
+      this.#l1.missed(key, performance.now());
+      this.#values.missed(key, performance.now());
+    } else {
+      this.#l1.forget(key);
+      this.#values.drop(key);
+    }
   }
 
   /** Has a value loaded anew in the background. @param {Entry} entry @param {number} refreshAt @param {number} now @param {Omit<Job, "content">} job */

@@ -26,7 +26,7 @@ const AT_ONCE = 256;
  * `mayStore`: whether other processes may get a key's loaded value. `forget`: what else this process knows of a key is older.
  * @typedef {{ remote: import("./remote.js").Remote, follower: import("./follower.js").Follower, closed: AbortSignal,
  *   mayStore(key: string): boolean, forget(key: string): void, report: import("./errors.js").Report,
- *   store: import("./writer.js").Writer["storeLoaded"] }} Parts
+ *   values: import("./written_values.js").WrittenValues, store: import("./writer.js").Writer["storeLoaded"] }} Parts
  */
 
 export class DeferredLoads {
@@ -76,7 +76,7 @@ export class DeferredLoads {
     const load = this.#loads?.get(key);
     if (load?.text === undefined) return undefined;
     const verifiedAt = Math.max(load.since, load.log?.verifiedAt ?? -Infinity);
-    return now < Math.min(load.until, verifiedAt + this.#limits.maxStalenessMs + staleForMs) ? load : undefined;
+    return now < Math.min(load.until, verifiedAt + this.#limits.maxStalenessMs) + staleForMs ? load : undefined;
   }
 
   /** The key has changed, or something newer is known of it. @param {string} key */
@@ -99,7 +99,7 @@ export class DeferredLoads {
       const [now, storing] = [performance.now(), /** @type {Promise<void>[]} */ ([])];
       for (const [key, load] of [...this.#loads.entries()]) {
         if (storing.length === AT_ONCE) break;
-        if (now >= Math.min(load.until, load.since + MAX_AGE_MS)) this.drop(key);
+        if (now >= Math.min(load.until, load.since + MAX_AGE_MS)) this.#lapse(key, load, now);
         else if (load.text !== undefined && !load.log?.breaker.isDown && remote.breakerOf(key).admits(now)) {
           storing.push(this.#store(key, load).catch((error) => {
             if (!isRefused(error)) return; // it is tried again
@@ -130,6 +130,12 @@ export class DeferredLoads {
     const stored = await this.#parts.store(key, absent.version, text, ttlMs);
     this.#end(key, load);
     if (stored) forget(key);
+  }
+
+  /** An expired value is not stored any more, and stays as the key's last one. @param {string} key @param {Load} load @param {number} now */
+  #lapse(key, { text, until, log }, now) {
+    this.drop(key);
+    if (text !== undefined && log && now >= until) this.#parts.values.lapsed(key, text, until, log);
   }
 
   /** @param {string} key @param {Load} load */

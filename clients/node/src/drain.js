@@ -1,29 +1,64 @@
-// Lets the writes that have begun end before their client does.
+// Lets accepted work end before its cache or its client does.
 //
-// ioredis still delivers the commands that it has been given when it is closed. A fenced write gives it the last one a round trip later,
-// and no event tells of a `quit` in time, so the client's methods are wrapped.
-import { within } from "./within.js";
+// ioredis delivers only the commands that it has been given when it is closed, and no event tells of a `quit` in time, so the client's
+// methods are wrapped.
+import { setTimeout as sleep } from "node:timers/promises";
 
-/** So long a connection is kept for writes: the time that ioredis gives a socket to close. */
-const MAX_DRAIN_MS = 2_000;
+/** Work is given up when it has not become less for so long: the time that ioredis gives a socket to close. */
+const MAX_STALL_MS = 2_000;
+const LOOK_MS = 5;
 
 /** Of each client, those of its caches. @type {WeakMap<object, Set<Drain>>} */
-const drains = new WeakMap();
+const byClient = new WeakMap();
+/** @type {WeakMap<object, Drain>} */
+const byCache = new WeakMap();
+
+/**
+ * Makes a cache's `close`, and its client's `quit`, wait for work that has yet to call the cache.
+ * @template T @param {object} cache @param {Promise<T>} work
+ */
+export function accept(cache, work) {
+  byCache.get(cache)?.add(work);
+  return work;
+}
 
 export class Drain {
-  isClosed = false;
+  #client;
   #siblings;
+  #countWrites;
+  #accepted = 0;
+  #isCutShort = false;
+  isClosing = false;
 
-  /** @param {import("./position.js").Client} client @param {() => Promise<unknown>[]} writes Those under way. */
-  constructor(client, writes) {
-    this.writes = writes;
-    this.#siblings = (drains.get(client) ?? wrap(client)).add(this);
+  /** @param {object} cache @param {import("./position.js").Client} client @param {() => number} countWrites Those to be waited for. */
+  constructor(cache, client, countWrites) {
+    this.#client = client;
+    this.#countWrites = countWrites;
+    this.#siblings = (byClient.get(client) ?? wrap(client)).add(this);
+    byCache.set(cache, this);
   }
 
-  /** Calls `end` after the writes, and at once if there are none. @param {() => void} end */
-  close(end) {
-    this.isClosed = true;
-    after([this], () => {
+  /** How much work can still be finished. */
+  get left() {
+    return this.#isCutShort || this.#client.status === "end" ? 0 : this.#accepted + this.#countWrites();
+  }
+
+  /** @param {Promise<unknown>} work */
+  add(work) {
+    const end = () => this.#accepted--;
+    this.#accepted++;
+    work.then(end, end);
+  }
+
+  /** The client will not connect again, which its status does not always say. */
+  cutShort() {
+    this.#isCutShort = this.isClosing;
+  }
+
+  /** Calls `end` after the work, and at once if there is none. @param {() => void} end */
+  async close(end) {
+    this.isClosing = true;
+    await after([this], () => {
       this.#siblings.delete(this);
       end();
     });
@@ -35,18 +70,35 @@ function wrap(client) {
   /** @type {Set<Drain>} */
   const all = new Set();
   const { quit, disconnect } = client;
-  client.quit = (/** @type {unknown[]} */ ...words) => after([...all], () => quit.apply(client, words));
-  // Only the end of a cache is waited for: ioredis and applications also disconnect to get a new connection.
-  client.disconnect = (reconnect = false) => {
-    const closed = reconnect || client.status !== "ready" ? [] : [...all].filter(({ isClosed }) => isClosed);
-    after(closed, () => disconnect.call(client, reconnect));
+  client.quit = (/** @type {unknown[]} */ ...words) => {
+    const waitedFor = [...all].filter((drain) => drain.isClosing || client.status !== "reconnecting");
+    return after(waitedFor, () => quit.apply(client, words));
   };
-  drains.set(client, all);
+  client.disconnect = (reconnect = false) => {
+    if (reconnect) return disconnect.call(client, reconnect);
+    after(client.status === "ready" ? [...all] : [], () => {
+      for (const drain of all) drain.cutShort();
+      disconnect.call(client, reconnect);
+    });
+  };
+  byClient.set(client, all);
   return all;
 }
 
-/** @param {Drain[]} waitedFor @param {() => unknown} act */
-function after(waitedFor, act) {
-  const writes = waitedFor.flatMap((drain) => drain.writes());
-  return writes.length ? within("the cluster", Promise.allSettled(writes), MAX_DRAIN_MS).then(act, act) : act();
+/** @param {Drain[]} drains @param {() => unknown} act */
+function after(drains, act) {
+  const count = () => drains.reduce((sum, drain) => sum + drain.left, 0);
+  return count() ? untilNone(count).then(act) : act();
+}
+
+/** Only a new low counts as progress, so an application that goes on writing cannot keep this from ending. @param {() => number} count */
+async function untilNone(count) {
+  let lowest = Infinity;
+  let giveUpAt = Infinity;
+  for (let left = count(); left > 0; left = count()) {
+    if (left < lowest) giveUpAt = performance.now() + MAX_STALL_MS;
+    else if (performance.now() >= giveUpAt) return;
+    lowest = Math.min(left, lowest);
+    await sleep(LOOK_MS);
+  }
 }

@@ -1,6 +1,7 @@
-// Fences a write that has left the process: it names the version that its key had during the call, so it cannot land over a later write.
+// Fences a write that has left the process, so that it cannot land over a later write. A request names either a deadline that is over
+// before its caller is told of a failure, which takes one round trip, or the version that its key had during the call, which takes two.
 //
-// The rules and the script are those of crates/near-cache; docs/internals/near-cache.md explains them.
+// The rules and the script for versions are those of crates/near-cache; docs/internals/near-cache.md explains both kinds.
 // Transactions are avoided: a node commits those of one connection one by one, and plain writes together.
 import { setTimeout as sleep } from "node:timers/promises";
 import { MisdirectedError, isForbidden, isRefused } from "./errors.js";
@@ -29,6 +30,17 @@ end
 const SET = `${FENCE}return redis.call('set', KEYS[1], ARGV[1], 'px', ARGV[2])`;
 const DEL = `#!lua flags=allow-oom\n${FENCE}return redis.call('del', KEYS[1])`;
 
+/** Stands before a script, and takes its last argument. It is short because every write carries it. */
+const DEADLINE = `local t = redis.call('time')
+if t[1] * 1000 + t[2] / 1000 >= tonumber(table.remove(ARGV)) then return {'fenced'} end
+`;
+const TIMED_SET = `${DEADLINE}redis.call('set', KEYS[1], ARGV[1], 'px', ARGV[2]) return redis.call('version', KEYS[1])`;
+const TIMED_DEL = `#!lua flags=allow-oom\n${DEADLINE}redis.call('del', KEYS[1]) return redis.call('version', KEYS[1])`;
+/** A first request passes for so long, which outlasts a failover, and for at most half of its caller's wait. */
+const PASSES_MS = 1_000;
+/** A new leader's clock may be behind the last one's by the time that a heartbeat is under way. */
+const CLOCK_MARGIN_MS = 200;
+
 /** After so many conflicts the key is contended, and a write also passes until a deadline: otherwise it might never win. */
 const MAX_CONFLICTS = 3;
 /** The deadline is two round trips and this much after the last conflict. */
@@ -47,6 +59,12 @@ const GRACE_MS = 50;
  * @typedef {(reply: Promise<Outcome>, wait: Promise<unknown>) => void} Observer
  */
 
+/**
+ * What a first request with a deadline needs. The shard's clock shows at least `time`. `unchanged` says whether the key has
+ * certainly not changed since the write began.
+ * @typedef {{ time: number, unchanged(): Promise<boolean> }} Timing
+ */
+
 /** The requests of one write. */
 export class FencedWrite {
   #remote;
@@ -56,6 +74,8 @@ export class FencedWrite {
   #observe;
   /** When the last request began. */
   sentAt = 0;
+  /** Without it, the first request asks for the version. @type {Timing | undefined} */
+  timing;
 
   /** @param {import("./remote.js").Remote} remote @param {string} key @param {number} until Its caller waits so long. @param {Observer} [observe] */
   constructor(remote, key, until, observe) {
@@ -67,16 +87,18 @@ export class FencedWrite {
   }
 
   /** @param {string} text @param {number} ttlMs */
-  set(text, ttlMs) {
+  async set(text, ttlMs) {
+    if (this.timing && (await this.#writeTimed(this.timing, [TIMED_SET, [], [text, ttlMs]]))) return;
     // With its option repeated a SET is never an early fill: recovery counts on every acknowledged write being in the log.
     const unfenced = (/** @type {Client} */ client) => client.call("set", this.#name, text, "PX", ttlMs, "PX", ttlMs);
-    return this.#replace((from) => this.setVersion(from, text, ttlMs), [SET, [], [text, ttlMs]], unfenced);
+    await this.#replace((from) => this.setVersion(from, text, ttlMs), [SET, [], [text, ttlMs]], unfenced);
   }
 
   /** Removes the key and its lease. */
   async delete() {
     /** @param {Client} client */
     const endLease = (client) => this.#remote.withLease(this.#key, (lease) => client.del(nameOf(lease))).catch(() => {}); // or it expires
+    if (this.timing && (await this.#writeTimed(this.timing, [TIMED_DEL, [], []], endLease))) return;
     /** @param {string} from */
     const conditional = (from) => this.#writeRepeatable(async (client) => (await Promise.all([this.#remove(client, from), endLease(client)]))[0])
       // The script needs neither free memory nor the right to these commands.
@@ -124,6 +146,8 @@ export class FencedWrite {
 
   /** Runs a script that writes the key, and gives its reply. @param {string} script @param {Words} otherKeys @param {Words} words */
   async evaluate(script, otherKeys, words) {
+    const timed = this.timing && (await this.#writeTimed(this.timing, [DEADLINE + script, otherKeys, words]));
+    if (timed) return timed.reply;
     return this.#evaluate(FENCE + script, otherKeys, words, await this.#version(), 0);
   }
 
@@ -132,10 +156,43 @@ export class FencedWrite {
     return this.#send(ask, true);
   }
 
+  /** Resolves when the writes that the shard has taken so far are done. No key has this version, so nothing is changed. */
+  async awaitEarlier() {
+    await this.read((client) => client.call("set", this.#name, "", "PX", 1, "IFVERSION", "0-0"));
+  }
+
   /** The key's value, and the version that has it. @returns {Promise<{ text: string | null, version: string }>} */
   async inspect() {
     const [text, version] = await this.read((client) => transact(client, ["get", this.#name], ["call", "version", this.#name]));
     return { text, version };
+  }
+
+  /**
+   * Sends the first request with a deadline. Undefined: it has had no effect and never will, so the write goes on by versions.
+   * @param {Timing} timing @param {[script: string, otherKeys: Words, words: Words]} scripted @param {(client: Client) => Promise<unknown>} [also]
+   */
+  async #writeTimed({ time, unchanged }, [script, otherKeys, words], also) {
+    this.timing = undefined;
+    const now = performance.now();
+    const passesMs = Math.floor(Math.min(PASSES_MS, (this.#until - now) / 2, this.#until - now - CLOCK_MARGIN_MS));
+    if (passesMs <= 0) return undefined;
+    /** @param {Client} client @returns {Promise<Outcome>} */
+    const ask = async (client) => {
+      /** @type {Promise<any>} */
+      const writing = client.eval(script, 1 + otherKeys.length, this.#name, ...otherKeys, ...words, time + passesMs);
+      const [reply] = await Promise.all([writing, also?.(client)]);
+      return typeof reply === "string" ? { isWritten: true, version: reply } : { isWritten: reply[0] !== "fenced", reply };
+    };
+    try {
+      const outcome = await this.#write(ask);
+      return outcome.isWritten ? outcome : undefined;
+    } catch (error) {
+      // A plain command may pass where a script is refused, or gets the error that the caller knows.
+      if (isRefused(error) || error instanceof UnsentError) return undefined;
+      await sleep(Math.max(now + passesMs + CLOCK_MARGIN_MS - performance.now(), 0));
+      // If it has landed, a later write may have followed it.
+      if (!(await unchanged().catch(() => false))) throw error;
+    }
   }
 
   /**

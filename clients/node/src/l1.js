@@ -10,7 +10,8 @@
 // 3. A change ends the entry of its key if that is older. Only what was read is kept, never what was written, so one's own
 //    writes are changes like all others.
 //
-// What may not be served any more stays as the key's *last value*, for those to whom an old one is better than none.
+// A value that has expired, or whose log is not verified, stays as the key's *last value*, for those to whom an old one is better than
+// none. One that was deleted or overwritten does not.
 // Times are milliseconds since any fixed moment.
 import { LRUCache } from "lru-cache";
 import { Breaker } from "./breaker.js";
@@ -19,7 +20,26 @@ import { slotOf, slotsIn } from "./keys.js";
 import { RecentChanges } from "./recent_changes.js";
 
 /** What surrounds a key and its value in memory, roughly. */
-const ENTRY_BYTES = 200;
+export const ENTRY_BYTES = 200;
+/** A log that is followed without a break is verified more often than this. */
+const UNBROKEN_MS = 400;
+
+/**
+ * Whether a value that is gone has lived to its end. A log names no reason, so one that was not followed until then may hide a delete.
+ * @param {{ log: Log, until: number }} value @param {number} now
+ */
+export const hasExpired = ({ log, until }, now) => now >= until && log.verifiedAt >= until - UNBROKEN_MS;
+
+/**
+ * Whether a change is the cluster's removal of the expired value, which comes once.
+ * @param {{ log: Log, until: number, isRemoved: boolean, retryAt: number }} value @param {number} now
+ */
+export function takeAsExpiry(value, now) {
+  if (value.isRemoved || !hasExpired(value, now)) return false;
+  value.isRemoved = true;
+  value.retryAt = 0; // a write may have removed it, which the next fetch shows
+  return true;
+}
 
 /** What is known of a shard's invalidation log. A `history` is a shard and its lineage; another one is another log. */
 export class Log {
@@ -61,11 +81,24 @@ export class Log {
 }
 
 /**
- * `value` is undefined where the key doesn't exist; `index` is where it was read; `until` is when it ends, or has ended.
+ * `value` is undefined where the key doesn't exist; `index` is where it was read; `until` is when it expires, and -Infinity once it has
+ * changed. `isRemoved`: the log has told of its expiry.
  * `hits` is 0 unless the key is in the schedule of hit reports, which counts it down.
  * @typedef {{ value: any, log: Log, slot: number, index: number, askedAt: number, until: number, bytes: number, retryAt: number,
- *   hits: number, last?: Entry }} Entry
+ *   hits: number, isRemoved: boolean, last?: Entry }} Entry
  */
+
+/** @param {Entry | undefined} entry */
+const lastOf = (entry) => (entry?.value === undefined ? entry?.last : entry);
+
+/** @param {Entry} entry @param {Log} log @param {number} index */
+const isOlder = (entry, log, index) => entry.log !== log || entry.index < index;
+
+/** @param {Entry} entry @param {Log} log @param {number} index */
+function outdate(entry, log, index) {
+  if (isOlder(entry, log, index)) entry.until = -Infinity;
+  if (entry.last) outdate(entry.last, log, index);
+}
 
 /** The entries of all shards, bounded in number and bytes: what was not used lately goes. */
 export class L1 {
@@ -112,8 +145,7 @@ export class L1 {
 
   /** The last value known, if it may still stand in for a new one. @param {string} key @param {number} now */
   findLast(key, now, staleForMs = this.#staleForMs) {
-    const entry = this.#entries.get(key);
-    const last = entry?.value === undefined ? entry?.last : entry;
+    const last = lastOf(this.#entries.get(key));
     return last && now < this.#servedUntil(last) + staleForMs ? last : undefined;
   }
 
@@ -126,10 +158,9 @@ export class L1 {
   keep(key, { value, bytes, log, index, askedAt, ttl }, now) {
     const slot = slotOf(key);
     if (askedAt < log.begunAt || index < log.newestChange(key, slot)) return false;
-    const last = value === undefined ? this.findLast(key, now) : undefined;
-    if (last) last.until = Math.min(last.until, now);
+    const last = value === undefined ? this.#expired(key, now) : undefined;
     const size = ENTRY_BYTES + 2 * key.length + bytes + (last?.bytes ?? 0);
-    const entry = { value, log, slot, index, askedAt, until: askedAt + ttl, bytes: size, retryAt: 0, hits: 0, last };
+    const entry = { value, log, slot, index, askedAt, until: askedAt + ttl, bytes: size, retryAt: 0, hits: 0, isRemoved: false, last };
     if (this.#entries.set(key, entry).has(key)) (this.#slots[slot] ??= new Set()).add(entry);
     return true;
   }
@@ -139,30 +170,43 @@ export class L1 {
     this.changes++;
     log.changes.noteKey(key, index);
     const entry = this.#entries.peek(key);
-    if (entry && (entry.log !== log || entry.index < index)) entry.until = Math.min(entry.until, now);
+    for (const held of [entry, entry?.last]) {
+      if (held && isOlder(held, log, index) && !takeAsExpiry(held, now)) held.until = -Infinity;
+    }
+  }
+
+  /** A read has not found the key. @param {string} key @param {number} now */
+  missed(key, now) {
+    if (!this.#expired(key, now)) this.forget(key);
   }
 
   /**
    * The same for every key of some slots.
-   * @param {Log} log @param {[first: number, last: number][]} ranges @param {number} index @param {number} now
+   * @param {Log} log @param {[first: number, last: number][]} ranges @param {number} index
    */
-  changeSlots(log, ranges, index, now) {
+  changeSlots(log, ranges, index) {
     for (const slot of slotsIn(ranges)) {
       this.changes++;
       log.changes.noteSlot(slot, index);
-      for (const entry of this.#slots[slot] ?? []) if (entry.log !== log || entry.index < index) entry.until = Math.min(entry.until, now);
+      for (const entry of this.#slots[slot] ?? []) outdate(entry, log, index);
     }
   }
 
-  /** The same for every key that was read with a log. @param {Log} log @param {number} index @param {number} now */
-  changeAll(log, index, now) {
+  /** The same for every key that was read with a log. @param {Log} log @param {number} index */
+  changeAll(log, index) {
     log.noteChangeOfAll(index);
-    for (const entry of this.#entries.values()) if (entry.log === log && entry.index < index) entry.until = Math.min(entry.until, now);
+    for (const entry of this.#entries.values()) if (entry.log === log) outdate(entry, log, index);
   }
 
   /** The key's value and its last one are of no use any more: it was written from here. @param {string} key */
   forget(key) {
     this.#entries.delete(key);
+  }
+
+  /** The last value of a key that is gone, however old: a later call may allow any age. @param {string} key @param {number} now */
+  #expired(key, now) {
+    const last = lastOf(this.#entries.peek(key));
+    return last && last.until > -Infinity && hasExpired(last, now) ? last : undefined;
   }
 
   /** @param {Entry} entry */

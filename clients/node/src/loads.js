@@ -38,6 +38,7 @@ export const MAX_LOADS = 16_384;
  * @property {(key: string) => void} forget Something newer than what it knows is in the cluster.
  * @property {(key: string, error: unknown) => void} loaded A loader has ended.
  * @property {import("./deferred_loads.js").DeferredLoads} deferred Keeps what is loaded without the cluster.
+ * @property {import("./written_values.js").WrittenValues} values
  * @property {import("./writer.js").Writer["storeLoaded"]} store
  * @property {(error: unknown) => undefined} uncached The cluster has failed a load, which goes on without it.
  */
@@ -54,7 +55,8 @@ export class Loads {
 
   /**
    * @param {Remote} remote @param {Follower} follower
-   * @param {Record<"absentTtlMs" | "leaseMs" | "loadHardTimeoutMs" | "maxStalenessMs" | "ttlMs", number>} options @param {Cache} cache
+   * @param {Record<"absentTtlMs" | "leaseMs" | "loadHardTimeoutMs" | "maxStalenessMs" | "ttlMs", number> & { decodeLoaded: boolean }} options
+   * @param {Cache} cache
    */
   constructor(remote, follower, options, cache) {
     this.#flights = new Flights(options.maxStalenessMs);
@@ -120,17 +122,19 @@ export class Loads {
 
   /** @param {Job} job @param {Lease | undefined} lease */
   async #run({ key, given, load, content, policy }, lease) {
-    const { absentTtlMs, leaseMs } = this.#options;
+    const { absentTtlMs, decodeLoaded, leaseMs } = this.#options;
     const { ttlMs = this.#options.ttlMs, loadHardTimeoutMs = this.#options.loadHardTimeoutMs } = policy ?? {};
     const defer = !lease && this.#remote.breakerOf(key).isOpen ? this.#cache.deferred.begin(key, content) : undefined;
     try {
       const longest = loadHardTimeoutMs < Infinity ? Math.max(loadHardTimeoutMs, LONGEST_LOAD_MS) : leaseMs;
       const value = (await within("the loader", Promise.resolve(load(given)), longest)) ?? null;
+      const text = lease || decodeLoaded ? content.encode(value) : "";
+      const result = decodeLoaded ? content.decode(key, text) : value;
       const lifetime = Math.ceil(value === null ? absentTtlMs : ttlMs);
-      if (lease) await this.#finish(key, lease, content.encode(value), lifetime);
+      if (lease) await this.#finish(key, lease, text, lifetime);
       defer?.(value, lifetime);
       this.#cache.loaded(key, undefined);
-      return value;
+      return result;
     } catch (error) {
       if (lease) await this.#release(key, lease.token);
       this.#cache.loaded(key, error);
@@ -156,6 +160,7 @@ export class Loads {
       if (loaded !== undefined) {
         if (holder === token) await this.#releaseInCalm(key, token);
         this.#cache.forget(key);
+        this.#cache.values.doubt(key);
         return { loaded, version };
       }
       if (holder === token) return { version };

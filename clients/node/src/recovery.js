@@ -37,7 +37,7 @@ const explained = ({ own, heardBefore }) => Math.max(own.acknowledged - heardBef
  * made that was deferred, while the cluster may have an older value than that.
  * @typedef {{ text: string | null, until: number, since: number, log?: import("./l1.js").Log, index: number, changes: number,
  *   isHeir: boolean, isWaiting: boolean, sent: { count: number, isLate: boolean }, own: Own, heardBefore: number,
- *   deferredAt?: number, stamp?: import("./newest.js").Stamp }} Intent
+ *   hasEnded?: boolean, deferredAt?: number, stamp?: import("./newest.js").Stamp }} Intent
  */
 
 /** Is told what has become of an intent that had to wait. @typedef {(key: string, how: "recovered" | "overtaken" | "dropped") => void} Ended */
@@ -134,6 +134,17 @@ export class Recovery {
     this.end(key, intent, "dropped");
   }
 
+  /** Reports every intent that waits, and forgets it. @param {string} why */
+  giveUpAll(why) {
+    for (const [key, intent] of this.#intents) if (intent.isWaiting) this.#giveUp(key, intent, why);
+  }
+
+  /** The key's intent, if it waits for the cluster. @param {string} key */
+  deferred(key) {
+    const intent = this.#intents.get(key);
+    return intent?.isWaiting ? intent : undefined;
+  }
+
   /** Own writes matter until the log has told of them. @param {string} key */
   #tidy(key) {
     const own = this.#own.get(key);
@@ -160,7 +171,8 @@ export class Recovery {
 
   /** It is settled; how, counts if it had to wait. @param {string} key @param {Intent} intent @param {"recovered" | "overtaken" | "dropped"} how */
   end(key, intent, how = "recovered") {
-    if (intent.isWaiting) {
+    if (intent.isWaiting && !intent.hasEnded) {
+      intent.hasEnded = true;
       this.counts[how]++;
       this.#ended(key, how);
     }

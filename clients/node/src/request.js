@@ -83,6 +83,9 @@ export function viewsOf(client) {
 /** A view of a client whose commands end with their connection. @param {Client} client */
 export const withoutResending = (client) => viewsOf(client)(new Request({ once: true }, () => {}));
 
+/** Whether a command is a cache's, and not the application's. @param {any} command */
+export const isOfRequest = (command) => UNIT in command;
+
 /** @param {any} command @param {Unit} unit */
 function adopt(command, unit) {
   command[UNIT] = unit;

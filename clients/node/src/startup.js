@@ -64,7 +64,7 @@ export class Startup {
   close() {
     this.#isClosed = true;
     clearInterval(this.#timer);
-    this.save();
+    return this.save();
   }
 
   /** Saves the present positions, unless the cache has not started. A failure is reported. */

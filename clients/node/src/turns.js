@@ -1,4 +1,4 @@
-// Orders this process's writes of one key. A fenced write takes several requests, so the connection alone would not keep their order.
+// Orders this process's writes of one key. A fenced write may take several requests, so the connection alone would not keep their order.
 //
 // One write of a key runs at a time. Of consecutive waiting writes of one kind only the last is sent, and the others share its outcome.
 // So a busy key costs few requests.
@@ -9,20 +9,21 @@ import { isRefused } from "./errors.js";
 export class Turns {
   /** Of each key that is being written, the runs of writes that wait. @type {Map<string, Write[][]>} */
   #waiting = new Map();
-  /** And the last of its writes. @type {Map<string, Promise<unknown>>} */
-  last = new Map();
+
+  /** @param {string} key */
+  isTaken(key) {
+    return this.#waiting.has(key);
+  }
 
   /** @template T @param {string} key @param {string} kind @param {() => Promise<T>} run @returns {Promise<T>} */
   take(key, kind, run) {
-    const outcome = new Promise((resolve, reject) => {
+    return new Promise((resolve, reject) => {
       const [write, runs] = [{ kind, run, resolve, reject }, this.#waiting.get(key)];
       const last = runs?.at(-1);
       if (last?.[0].kind === kind) last.push(write);
       else if (runs) runs.push([write]);
       else this.#serve(key, [[write]]);
     });
-    if (this.#waiting.has(key)) this.last.set(key, outcome);
-    return outcome;
   }
 
   /** @param {string} key @param {Write[][]} runs */
@@ -39,6 +40,5 @@ export class Turns {
       }
     }
     this.#waiting.delete(key);
-    this.last.delete(key);
   }
 }

@@ -177,7 +177,7 @@ export class WriteBehind {
     const [name, queue] = [this.key(key), this.#queueOf(key)];
     const lifetime = Math.ceil(Math.max(ttlMs, SHORTEST_LIFE_MS));
     const words = [nameOf(idOf(key)), text, lifetime, MAX_WAITING];
-    const answer = await writer.evaluate(inCluster(name), SCRIPTS.put, [nameOf(inCluster(queue))], words).catch((error) => {
+    const answer = await writer.evaluate(inCluster(name), { text, ttlMs: lifetime }, SCRIPTS.put, [nameOf(inCluster(queue))], words).catch((error) => {
       throw error?.message?.startsWith("OOM write-behind") ? Object.assign(error, { code: "FULL" }) : error;
     });
     if (isNo(answer)) throw Object.assign(new Error(`${MAX_WAITING} keys of ${queue} wait for the source`), { code: "FULL" });

@@ -93,9 +93,9 @@ test("a batch leaves at the end of its request, and removes its keys if that fai
 
 test("a slow loader's callers get the last value or an error, and the load goes on", async (t) => {
   const [other, cache] = [plain(t), cacheOver(t, plain(t), { staleForMs: 60_000, loadSoftTimeoutMs: 10 })];
-  await other.set("slow", 1);
+  await become(cache, "slow", undefined);
+  await other.set("slow", 1, "PX", 2_000);
   await become(cache, "slow", 1);
-  await other.del("slow");
   await become(cache, "slow", undefined);
   const held = heldLoader(2);
   assert.deepEqual(await cache.read("slow", held.load), { value: 1, source: "stale" });

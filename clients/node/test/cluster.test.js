@@ -175,14 +175,19 @@ test("whoever changes a key while it is loaded, nothing old comes back", async (
   assert.equal(await client.get("foreign"), '"new"');
 });
 
-test("a last value stands in for a loader that fails", async () => {
+test("a last value stands in for a loader that fails, unless it was deleted", async () => {
   const { cache, client } = start({ staleForMs: 60_000 });
   await cache.set("lasting", 1);
   await warm(cache, "lasting");
-  await client.del("lasting");
-  await eventually(async () => (await cache.get("lasting")) === undefined, "it is gone");
+  await cache.set("lasting", 1, { ttlMs: 2_000 });
+  await eventually(async () => (await cache.get("lasting")) === undefined, "it has expired");
   const fail = () => Promise.reject(new Error("no database"));
   assert.deepEqual(await cache.read("lasting", fail), { value: 1, source: "stale" });
+  await cache.set("lasting", 2);
+  await warm(cache, "lasting");
+  await client.del("lasting");
+  await eventually(async () => (await cache.get("lasting")) === undefined, "it is gone");
+  await assert.rejects(cache.read("lasting", fail), /no database/);
 });
 
 test("a single node will do", async () => {

@@ -63,9 +63,12 @@ test("slots are dropped as a whole", () => {
   assert.equal(keep("a", 1, 10, 3), false);
 });
 
-test("that a key is gone is kept beside its last value", () => {
+test("that a key has expired is kept beside its last value, and a deleted one has none", () => {
   const { l1, log, keep } = start();
-  keep("a", 1, 10);
+  keep("b", 1, 10, 0, 101);
+  l1.change(log, "b", 11, 100);
+  assert.equal(l1.findLast("b", 300), undefined);
+  keep("a", 1, 10, 0, 100);
   l1.change(log, "a", 11, 100);
   keep("a", undefined, 11, 200);
   assert.deepEqual([l1.find("a", 300)?.value, l1.findLast("a", 300)?.value], [undefined, 1]);

@@ -4,6 +4,7 @@ import { once } from "node:events";
 import { readFileSync } from "node:fs";
 import { connect, createServer } from "node:net";
 import { after, before, test } from "node:test";
+import { Command, Redis } from "ioredis";
 import { FENCE, FencedWrite } from "../src/fence.js";
 import { Recovery } from "../src/recovery.js";
 import { within } from "../src/within.js";
@@ -121,6 +122,45 @@ test("a write whose connection breaks before it has arrived is repeated while it
   assert.equal(await plain(t).get(behind.key("k")), '"value"');
 });
 
+/** A cache that knows the shard's clock, so that its writes carry deadlines. */
+async function timedRelay(t, options) {
+  const relay = await behindRelay(t, options);
+  await relay.cache.set("clock", 1);
+  return relay;
+}
+const TIMED = /table\.remove/;
+const TIMED_WRITES = {
+  set: [(cache, key) => cache.set(key, "older")],
+  delete: [(cache, key) => cache.delete(key)],
+  newest: [(cache, key) => cache.set(key, "older"), { newestWins: true }],
+};
+
+test("a write with a deadline does not land after its call has ended, however that ends", (t) => each(TIMED_WRITES, async (name, [write, options]) => {
+  const direct = plain(t);
+  for (const ending of ["now", "later"]) {
+    const key = `timed:${name}:${ending}`;
+    const { cache, hold, mend } = await timedRelay(t, { ...options, ...(ending === "later" && HASTY) });
+    const held = hold(TIMED);
+    const [deliver, sent] = await Promise.all([held, write(cache, key), ending === "now" && held.then(mend)]);
+    await direct.set(key, "newer");
+    await deliver();
+    assert.deepEqual([key, sent, await direct.get(key)], [key, ending, "newer"]);
+  }
+}));
+
+test("a write with a deadline whose reply is lost is not repeated over a newer one", async (t) => {
+  const direct = plain(t);
+  const { cache, hold, mend } = await timedRelay(t);
+  const held = hold(TIMED);
+  const writing = cache.set("timed:twice", "older");
+  await (await held)();
+  await direct.set("timed:twice", "newer");
+  await mend();
+  assert.equal(await writing, "later");
+  await settled(cache);
+  assert.equal(await direct.get("timed:twice"), null);
+});
+
 test("a worker's late report leaves the same value in the queue when it waits again", async (t) => {
   const [{ cache, hold, mend }, other] = [await behindRelay(t), cacheOver(t, plain(t)).writeBehind("switch")];
   const [held, stored] = [hold(/is_ours/), []];
@@ -146,7 +186,9 @@ test("one process's writes of a key keep their order, and a key that changes all
   const behind = cache.writeBehind("busy");
   const { sendCommand } = client;
   client.sendCommand = (command, ...rest) => {
-    if (["set", "delex", "eval"].includes(command.name)) client.mset("busy", 0, behind.key("k"), 0);
+    // Past the cache, which would put the client's own command behind the write.
+    const change = () => Redis.prototype.sendCommand.call(client, new Command("mset", ["busy", 0, behind.key("k"), 0]));
+    if (["set", "delex", "eval"].includes(command.name)) change();
     return sendCommand.call(client, command, ...rest);
   };
   assert.deepEqual([await cache.set("busy", 1), await direct.get("busy")], ["now", "1"]);

@@ -1,0 +1,102 @@
+// Shows the commands that the application gives its ioredis client, before they enter a connection. This rests on the internals of
+// ioredis 5.4 to 6.
+import { idOf } from "./keys.js";
+import { isOfRequest } from "./request.js";
+
+/** What ioredis sends to set a connection up. Everything else waits for these. */
+const SETUP = new Set(["hello", "auth", "select", "client", "info", "readonly", "cluster", "himport"]);
+const OF_ALL_KEYS = new Set(["flushall", "flushdb", "swapdb", "keys", "scan", "dbsize", "randomkey"]);
+const SETS = new Set(["set", "setex", "psetex", "mset"]);
+/** Marks a command that has its place in the order. It passes `sendCommand` again after a reconnect or a redirect. */
+const SEEN = Symbol("seen");
+
+export class ClientCommand {
+  #name;
+
+  /** @param {any} command @param {() => void} send */
+  constructor(command, send) {
+    const keys = command.getKeys();
+    this.#name = command.name.toLowerCase();
+    this.send = send;
+    /** @type {Promise<unknown>} */
+    this.reply = command.promise;
+    this.isOfAllKeys = OF_ALL_KEYS.has(this.#name);
+    /** ioredis finds no key in a command that it doesn't know, so the first argument counts as one. @type {string[]} */
+    this.keys = (keys.length ? keys : command.args.slice(0, 1)).map((/** @type {unknown} */ key) => idOf(Buffer.isBuffer(key) ? key : String(key)));
+  }
+
+  /** Whether the command has given its keys new values, whatever they held. */
+  async hasReplaced() {
+    return SETS.has(this.#name) && this.reply.then((reply) => String(reply) === "OK", () => false);
+  }
+}
+
+export class ClientCommands {
+  #client;
+  #take;
+  /** The pipeline whose commands are arriving. @type {{ stream: object, commands: ClientCommand[] } | undefined} */
+  #pipeline;
+
+  /**
+   * @param {any} client @param {() => boolean} isWanted If not, commands pass unseen.
+   * @param {(commands: ClientCommand[]) => void} take Gets a command or a whole pipeline, and must send all of it in one go.
+   */
+  constructor(client, isWanted, take) {
+    this.#client = client;
+    this.#take = take;
+    for (const queue of [client.offlineQueue, client.commandQueue, client.prevCommandQueue]) {
+      for (const { command } of queue?.toArray() ?? []) command[SEEN] = true;
+    }
+    const { sendCommand } = client;
+    client.sendCommand = (/** @type {any} */ command, /** @type {object | undefined} */ stream, /** @type {unknown} */ node) => {
+      if (this.#pipeline?.stream !== stream) this.#endPipeline();
+      const isShown = (this.#pipeline || isWanted()) && this.#isNew(command, stream);
+      command[SEEN] = true;
+      if (!isShown) return sendCommand.call(client, command, stream, node);
+      if (typeof client.options.commandTimeout === "number") command.setTimeout(client.options.commandTimeout);
+      this.#collect(new ClientCommand(command, () => sendCommand.call(client, command, stream, node)), stream);
+      return command.promise;
+    };
+  }
+
+  /** Hands over all commands that have been called, also those that automatic pipelines keep for a later tick. */
+  flush() {
+    const automatic = this.#client._autoPipelines;
+    if (automatic?.size) {
+      const pipelines = [...automatic.values()];
+      automatic.clear();
+      for (const pipeline of pipelines) execute(pipeline);
+    }
+    this.#endPipeline();
+  }
+
+  /** @param {any} command @param {object | undefined} stream */
+  #isNew(command, stream) {
+    if (command[SEEN] || isOfRequest(command)) return false;
+    // ioredis adds ASKING to a pipeline that it sends again.
+    if (stream) return !(command.ignore && command.name === "asking");
+    return this.#client.status === "ready" || !SETUP.has(command.name);
+  }
+
+  /** Nothing marks a pipeline's last command, but all come in one tick. @param {ClientCommand} command @param {object | undefined} stream */
+  #collect(command, stream) {
+    if (!stream) return this.#take([command]);
+    if (!this.#pipeline) queueMicrotask(() => this.#endPipeline());
+    this.#pipeline ??= { stream, commands: [] };
+    this.#pipeline.commands.push(command);
+  }
+
+  #endPipeline() {
+    const pipeline = this.#pipeline;
+    this.#pipeline = undefined;
+    if (pipeline) this.#take(pipeline.commands);
+  }
+}
+
+/** Sends an automatic pipeline, and answers its callers. @param {any} pipeline */
+function execute(pipeline) {
+  const [symbol] = Object.getOwnPropertySymbols(pipeline).filter(({ description }) => description === "callbacks");
+  pipeline.exec((/** @type {Error | null} */ error, /** @type {unknown[][]} */ outcomes) => {
+    for (const [n, answer] of pipeline[symbol].entries()) process.nextTick(answer, ...(error ? [error] : outcomes[n]));
+  });
+}
