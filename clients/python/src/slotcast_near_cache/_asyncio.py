@@ -1,0 +1,175 @@
+"""The cache for asyncio: a task carries out the steps of each operation that has to wait."""
+
+import asyncio
+import inspect
+from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping
+from contextlib import closing
+from typing import Any, TypeVar
+
+from ._base import BaseCache
+from ._functions import Cached, P, check_name, key_function, wrap
+from ._pools import AsyncPool
+from ._results import Read
+from ._steps import Call, Command, Send, Step, Steps, T, clock
+
+U = TypeVar("U")
+Pending = Coroutine[Any, Any, T]
+
+
+class AsyncNearCache(BaseCache):
+    """`NearCache` for asyncio. An operation begins when it is called, not when it is awaited, so the calls for a key keep their order.
+    Cancelling a caller ends only its wait."""
+
+    def get(self, key: str) -> Pending[Any]:
+        """The key's value, or None."""
+        if entry := self._memory.hit(key, clock()):
+            return ready(entry.value)
+        return self._begin(mapped(self._here().read_many([key], None), lambda reads: reads[0].value))
+
+    def get_many(self, keys: Iterable[str]) -> Pending[list[Any]]:
+        """A value or None for each key, in their order."""
+        return self._begin(mapped(self._here().read_many(keys, None), lambda reads: [read.value for read in reads]))
+
+    def get_or_load(self, key: str, loader: Callable[[], Any], *, ttl: float | None = None, stale_for: float | None = None) -> Pending[Any]:
+        """The key's value. If the cluster has none either, stores what `loader()` returns, which is awaited if it can be."""
+        if entry := self._memory.hit(key, clock(), True):
+            return ready(entry.value)
+        return self._begin(mapped(self._loads_here().read(key, loader, ttl, stale_for), lambda read: read.value))
+
+    def read(
+        self, key: str, loader: Callable[[], Any] | None = None, *, ttl: float | None = None, stale_for: float | None = None
+    ) -> Pending[Read]:
+        """Like `get`, or with a loader like `get_or_load`, and also says where the value came from."""
+        if entry := self._memory.hit(key, clock(), loader is not None):
+            return ready(Read(entry.value, "near"))
+        return self._begin(self._loads_here().read(key, loader, ttl, stale_for))
+
+    def set(self, key: str, value: Any, *, ttl: float | None = None) -> Pending[None]:
+        """Writes the value to the cluster."""
+        return self.set_many({key: value}, ttl=ttl)
+
+    def set_many(self, values: Mapping[str, Any], *, ttl: float | None = None) -> Pending[None]:
+        """Like `set` for each key, in shared round trips. It is not atomic."""
+        return self._begin(self._here().set_many(values, ttl))
+
+    def delete(self, key: str) -> Pending[bool]:
+        """Removes the key everywhere, and says whether it existed. Loads that are under way will not be stored."""
+        return self._begin(mapped(self._here().delete_many([key]), bool))
+
+    def delete_many(self, keys: Iterable[str]) -> Pending[int]:
+        """Like `delete` for each key. Returns how many existed."""
+        return self._begin(self._here().delete_many(keys))
+
+    def execute(self, commands: Iterable[Command], *, keys: Iterable[str] | None) -> Pending[list[Any]]:
+        """Sends commands that change `keys` (None: any key) at most once and without a fence. Returns their RESP2 replies."""
+        return self._begin(self._here().execute(commands, keys))
+
+    def cached(
+        self, name: str | None = None, *, key: Callable[..., str] | None = None, ttl: float | None = None, stale_for: float | None = None
+    ) -> Callable[[Callable[P, Awaitable[T]]], Cached[P, Pending[T]]]:
+        """Like `NearCache.cached`, for an async function."""
+        check_name(name)
+
+        def decorate(function: Callable[P, Awaitable[T]]) -> Cached[P, Pending[T]]:
+            key_of = key_function(function, name, key)
+
+            async def wrapper(*args: P.args, **kwargs: P.kwargs) -> Any:
+                return await self.get_or_load(key_of(*args, **kwargs), lambda: function(*args, **kwargs), ttl=ttl, stale_for=stale_for)
+
+            return wrap(function, wrapper, key_of)
+
+        return decorate
+
+    async def close(self) -> None:
+        """Refuses new calls, waits for those under way, and disconnects. Raises `UncertainError` if a write among them fails."""
+        try:
+            await self._begin(self._here().close())
+        finally:
+            await self._pool().close()
+            await asyncio.to_thread(self._engine.join_threads)
+
+    async def __aenter__(self: T) -> T:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.close()
+
+    def _start(self) -> None:
+        super()._start()
+        self._pools: dict[asyncio.AbstractEventLoop, AsyncPool] = {}
+        # An event loop holds its tasks only weakly.
+        self._tasks: dict[asyncio.Task[Any], Steps[Any]] = {}
+
+    def _pool(self) -> AsyncPool:
+        loop = asyncio.get_running_loop()
+        pool = self._pools.get(loop)
+        if pool is None:
+            pool = AsyncPool(self._nodes)
+            self._pools = {other: kept for other, kept in self._pools.items() if not other.is_closed()} | {loop: pool}
+        return pool
+
+    def _begin(self, steps: Steps[T]) -> Pending[T]:
+        try:
+            loop = asyncio.get_running_loop()
+        except RuntimeError:
+            return self._begin_in_loop(steps)
+        try:
+            first = next(steps)
+        except StopIteration as end:
+            return ready(end.value)
+        except Exception as error:  # noqa: BLE001 - raised where it is awaited, like a coroutine's
+            return failed(error)
+        task = loop.create_task(self._run(steps, first))
+        tasks = self._tasks
+        tasks[task] = steps
+        # A task that is cancelled before it has started must give up its turn too.
+        task.add_done_callback(lambda _: tasks.pop(task).close())
+        return outcome(task)
+
+    async def _begin_in_loop(self, steps: Steps[T]) -> T:
+        return await self._begin(steps)
+
+    async def _run(self, steps: Steps[T], step: Step) -> T:
+        with closing(steps):
+            try:
+                while True:
+                    try:
+                        result = await self._perform(step)
+                    except Exception as error:  # noqa: BLE001 - the operation decides
+                        step = steps.throw(error)
+                    else:
+                        step = steps.send(result)
+            except StopIteration as end:
+                return end.value
+
+    async def _perform(self, step: Step) -> Any:
+        if isinstance(step, Send):
+            return await self._pool().send(step)
+        if isinstance(step, Call):
+            result = step.loader()
+            return await result if inspect.isawaitable(result) else result
+        if step.signal is None:
+            return await asyncio.sleep(step.seconds)
+        signal = asyncio.wrap_future(step.signal)
+        try:
+            return await asyncio.wait([signal], timeout=step.seconds)
+        finally:
+            signal.cancel()
+
+
+def mapped(steps: Steps[T], convert: Callable[[T], U]) -> Steps[U]:
+    return convert((yield from steps))
+
+
+async def ready(value: T) -> T:
+    return value
+
+
+async def failed(error: Exception) -> Any:
+    raise error
+
+
+async def outcome(task: asyncio.Task[T]) -> T:
+    """Unlike `asyncio.shield`, this leaves a failure that nobody waits for to the event loop's exception handler."""
+    await asyncio.wait([task])
+    return task.result()

@@ -1,0 +1,98 @@
+"""What the caches for threads and for asyncio share: the constructor, what never blocks, and a new start after a fork."""
+
+import dataclasses
+import os
+import weakref
+from collections.abc import Sequence
+from typing import Any
+
+from ._codecs import JSON, Codec
+from ._engine import Engine
+from ._loads import Loads
+from ._nodes import Nodes
+from ._options import Options
+from ._results import Read, Stats
+from ._steps import clock
+
+
+class BaseCache:
+    def __init__(
+        self,
+        addresses: str | Sequence[str],
+        *,
+        ttl: float = 300,
+        absent_ttl: float = 30,
+        stale_for: float = 0,
+        max_staleness: float = 2,
+        timeout: float = 5,
+        load_timeout: float = 30,
+        max_entries: int = 10_000,
+        max_bytes: int = 64 << 20,
+        codec: Codec = JSON,
+        name: str | None = None,
+        prefixes: Sequence[str] = (),
+        **connection_options: Any,
+    ) -> None:
+        """Takes URLs or `host:port` of standalone ports, and connects at the first call. Times are in seconds.
+
+        Further options, such as `password` and `ssl_ca_certs`, are those of redis-py's connections.
+        """
+        self._nodes = Nodes(addresses, connection_options)
+        self._options = Options(
+            ttl=ttl,
+            absent_ttl=absent_ttl,
+            stale_for=stale_for,
+            max_staleness=max_staleness,
+            timeout=timeout,
+            load_timeout=load_timeout,
+            max_entries=max_entries,
+            max_bytes=max_bytes,
+            codec=codec,
+            name=name,
+            prefixes=(prefixes,) if isinstance(prefixes, str) else tuple(prefixes),
+        )
+        self._start()
+        CACHES.add(self)
+
+    def peek(self, key: str) -> Read | None:
+        """What `read` would return if it needs no request; otherwise None."""
+        entry = self._memory.hit(key, clock())
+        return Read(entry.value, "near") if entry else None
+
+    def stats(self) -> Stats:
+        """A copy of the counters."""
+        return dataclasses.replace(self._memory.stats)
+
+    def _start(self) -> None:
+        self._engine = Engine(self._nodes, self._options)
+        self._memory = self._engine.memory
+        self._loads = Loads(self._engine)
+        self._finalizer = weakref.finalize(self, self._engine.stop.set)
+
+    def _here(self) -> Engine:
+        """This process's engine. A fork copies held locks, half-done changes and the parent's sockets, but no thread."""
+        inherited = self._engine
+        if inherited.pid != os.getpid():
+            self._finalizer.detach()
+            INHERITED.append(dict(vars(self)))
+            self._start()
+            self._engine.is_closed = inherited.is_closed
+        return self._engine
+
+    def _loads_here(self) -> Loads:
+        self._here()
+        return self._loads
+
+
+CACHES: weakref.WeakSet[BaseCache] = weakref.WeakSet()
+# A child never frees its parent's state: the finalizers would take those locks, and unregister sockets from the parent's event loop.
+INHERITED: list[object] = []
+
+
+def restart_all() -> None:
+    for cache in CACHES:
+        cache._here()
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=restart_all)

@@ -1,0 +1,52 @@
+"""The checked options of a cache. Times are in seconds."""
+
+import math
+from dataclasses import dataclass
+
+from ._codecs import Codec
+
+FOREVER = math.inf
+MIN_STALENESS = 0.1
+
+
+@dataclass(frozen=True, kw_only=True)
+class Options:
+    ttl: float
+    absent_ttl: float
+    stale_for: float
+    max_staleness: float
+    timeout: float
+    load_timeout: float
+    max_entries: int
+    max_bytes: int
+    codec: Codec
+    name: str | None
+    prefixes: tuple[str, ...]
+
+    def __post_init__(self) -> None:
+        check_positive("ttl", self.ttl)
+        for name in ("absent_ttl", "stale_for", "max_entries", "max_bytes"):
+            check_not_negative(name, getattr(self, name))
+        for name in ("timeout", "load_timeout"):
+            if check_positive(name, getattr(self, name)) == FOREVER:
+                raise ValueError(f"{name} must be finite")
+        if not self.max_staleness >= MIN_STALENESS:
+            raise ValueError(f"max_staleness must be at least {MIN_STALENESS} seconds")
+
+    def ttl_or(self, ttl: float | None) -> float:
+        return self.ttl if ttl is None else check_positive("ttl", ttl)
+
+    def stale_for_or(self, stale_for: float | None) -> float:
+        return self.stale_for if stale_for is None else check_not_negative("stale_for", stale_for)
+
+
+def check_positive(name: str, number: float) -> float:
+    if not number > 0:
+        raise ValueError(f"{name} must be more than 0, not {number!r}")
+    return number
+
+
+def check_not_negative(name: str, number: float) -> float:
+    if not number >= 0:
+        raise ValueError(f"{name} must be 0 or more, not {number!r}")
+    return number

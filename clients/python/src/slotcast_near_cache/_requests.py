@@ -1,0 +1,70 @@
+"""Takes an operation's requests to a node that answers, until its deadline."""
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Any
+
+from redis.exceptions import ClusterDownError, ResponseError, TryAgainError
+
+from ._errors import RefusedError, UnavailableError, UncertainError
+from ._nodes import Nodes
+from ._steps import Command, Send, Steps, Wait, clock
+
+RETRY_PAUSE = 0.02
+MAX_RETRY_PAUSE = 0.25
+KEYS_PER_REQUEST = 256
+
+
+@dataclass
+class Requests:
+    nodes: Nodes
+    deadline: float
+    # How long the first attempt waits for a node. Later ones wait longer, in case the cluster is only slow.
+    patience: float
+    may_retry: bool
+    # An attempt at the last request may have been executed, although its replies were not returned.
+    has_lost_replies: bool = False
+    # When the last attempt began.
+    sent: float = 0
+
+    def send(self, commands: Sequence[Command]) -> Steps[list[Any]]:
+        """For commands that may be executed twice."""
+        began = now = clock()
+        pause = RETRY_PAUSE
+        cause = None
+        self.has_lost_replies = False
+        while now < self.deadline:
+            try:
+                return (yield from self.send_once(commands, min(max(self.patience, now - began), self.deadline - now)))
+            except UnavailableError as error:
+                self.has_lost_replies |= isinstance(error, UncertainError)
+                cause = error
+            if not self.may_retry:
+                break
+            yield Wait(min(pause, self.deadline - clock()))
+            pause = min(2 * pause, MAX_RETRY_PAUSE)
+            now = clock()
+        raise UnavailableError(f"the cluster has not answered in time ({cause or 'earlier requests took all of it'})") from cause
+
+    def send_once(self, commands: Sequence[Command], seconds: float) -> Steps[list[Any]]:
+        route = self.nodes.route
+        self.sent = clock()
+        try:
+            replies: list[Any] = yield Send(route, commands, seconds)
+            for reply in replies:
+                if isinstance(reply, ResponseError) and is_transient(reply):
+                    raise UncertainError(f"{self.nodes.address(route)}: {reply}")
+        except UnavailableError:
+            self.nodes.leave(route)
+            raise
+        return replies
+
+
+def is_transient(error: ResponseError) -> bool:
+    return isinstance(error, ClusterDownError | TryAgainError) or str(error).startswith(("UNCERTAIN ", "BUSY "))
+
+
+def checked(reply: Any, subject: object) -> Any:
+    if isinstance(reply, ResponseError):
+        raise RefusedError(f"the cluster refuses the request for {subject!r}: {reply}") from reply
+    return reply
