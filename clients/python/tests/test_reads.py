@@ -3,8 +3,9 @@
 import pickle
 import time
 
-from fixtures import Blocking, Case, eventually
 from slotcast_near_cache import BYTES, FOREVER, ClosedError, Codec, DecodeError, RefusedError
+
+from fixtures import Blocking, Case, eventually
 
 
 class Threads(Case):

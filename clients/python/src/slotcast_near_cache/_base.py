@@ -2,6 +2,7 @@
 
 import dataclasses
 import os
+import threading
 import weakref
 from collections.abc import Sequence
 from typing import Any
@@ -51,6 +52,7 @@ class BaseCache:
             name=name,
             prefixes=(prefixes,) if isinstance(prefixes, str) else tuple(prefixes),
         )
+        self._pid = os.getpid()
         self._start()
         CACHES.add(self)
 
@@ -71,12 +73,16 @@ class BaseCache:
 
     def _here(self) -> Engine:
         """This process's engine. A fork copies held locks, half-done changes and the parent's sockets, but no thread."""
-        inherited = self._engine
-        if inherited.pid != os.getpid():
-            self._finalizer.detach()
-            INHERITED.append(dict(vars(self)))
-            self._start()
-            self._engine.is_closed = inherited.is_closed
+        pid = os.getpid()
+        if pid != self._pid:
+            with RESTART_LOCKS.setdefault(pid, threading.Lock()):
+                if pid != self._pid:
+                    is_closed = self._engine.is_closed
+                    self._finalizer.detach()
+                    INHERITED.append(dict(vars(self)))
+                    self._start()
+                    self._engine.is_closed = is_closed
+                    self._pid = pid
         return self._engine
 
     def _loads_here(self) -> Loads:
@@ -87,6 +93,8 @@ class BaseCache:
 CACHES: weakref.WeakSet[BaseCache] = weakref.WeakSet()
 # A child never frees its parent's state: the finalizers would take those locks, and unregister sockets from the parent's event loop.
 INHERITED: list[object] = []
+# By process. A server that forks in C may skip Python's hook, and then several threads can notice the fork at once.
+RESTART_LOCKS: dict[int, threading.Lock] = {}
 
 
 def restart_all() -> None:

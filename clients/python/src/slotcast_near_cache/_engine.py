@@ -1,6 +1,5 @@
 """Reads, writes and closing as steps, for one process. Each operation takes its place in the order before it first yields."""
 
-import os
 import threading
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
@@ -30,7 +29,6 @@ TTL_MARGIN_MS = 2
 
 class Engine:
     def __init__(self, nodes: Nodes, options: Options) -> None:
-        self.pid = os.getpid()
         self.options = options
         self.patience = max(options.timeout * PATIENCE_SHARE, MIN_PATIENCE)
         self.memory = Memory(options)
@@ -247,7 +245,9 @@ class Engine:
 
 
 def is_command(words: object) -> bool:
-    return isinstance(words, list | tuple) and bool(words) and all(isinstance(word, str | bytes | int | float) for word in words)
+    if not isinstance(words, list | tuple) or not words:
+        return False
+    return all(isinstance(word, str | bytes | int | float) and not isinstance(word, bool) for word in words)
 
 
 def checked_keys(keys: Iterable[str]) -> list[str]:

@@ -43,7 +43,7 @@ class Nodes:
         return kind(**settings, protocol=protocol)
 
     def async_connection(self, route: int) -> redis.asyncio.Connection:
-        settings = {"socket_timeout": None, **self._settings[route % len(self)]}
+        settings: dict[str, Any] = {"socket_timeout": None, **self._settings[route % len(self)]}
         kind = redis.asyncio.SSLConnection if settings.pop("ssl") else redis.asyncio.Connection
         return kind(**settings, protocol=2)
 
