@@ -115,7 +115,7 @@ export class NearCache extends EventEmitter {
   /** @type {import("./batch.js").Reserve<[id: string, write: unknown]>} */
   #reserveWrite = ([id], start, ready) => {
     const key = this.#idOf(nameOf(id));
-    return this.#order.holdLane(key, this.#order.enqueue(key, start, ready));
+    return accept(this, this.#order.enqueue(key, start, { ready }));
   };
   /** @type {Tell} */
   #tell = (name, ...told) => {
@@ -169,11 +169,9 @@ export class NearCache extends EventEmitter {
       values.drop(key);
       this.#forget(key);
     };
-    this.#writer = new Writer({ remote, follower, recovery, newest, order, values, options: this.#options, closing, closed: this.#closed.signal, written, report });
-    this.#drain = new Drain(this, client, () => {
-      order.flush();
-      return order.size + recovery.size;
-    });
+    this.#drain = new Drain(this, client, order, () => recovery.size);
+    const ending = { closing, closed: this.#closed.signal, accept: this.#drain.add.bind(this.#drain) };
+    this.#writer = new Writer({ remote, follower, recovery, newest, order, values, options: this.#options, ...ending, written, report });
     if (!given.positions && !given.onFirstSync && !given.onColdStart) return;
     this.#startup = new Startup(given, follower, report);
     this.#isStarting = true;
@@ -191,7 +189,7 @@ export class NearCache extends EventEmitter {
 
   /** @param {Iterable<Key>} keys */
   getMany(keys) {
-    return forAll([...keys], (key) => this.get(key), (key, start, ready) => this.#order.enqueue(this.#idOf(key), start, ready));
+    return forAll([...keys], (key) => this.get(key), (key, start, ready) => this.#order.enqueue(this.#idOf(key), start, { isByKey: true, ready }));
   }
 
   /** @param {Key} key @param {Loader<any, any>} load @param {Policy} [policy] */
@@ -308,6 +306,7 @@ export class NearCache extends EventEmitter {
   /** @returns {import("./scope.js").Shared} */
   #prepareScopes() {
     this.#scopes = new LRUCache({ max: MAX_SCOPES });
+    this.#drain.lags = true;
     const tokens = new Tokens({
       remote: this.#remote,
       words: this.#words,
@@ -427,7 +426,7 @@ export class NearCache extends EventEmitter {
     if (unwritten) return this.#miss(key, given, load, policy, true);
     const entry = this.#l1.find(key, now);
     if (!entry || (entry.value === undefined && load)) {
-      if (this.#order.isBlocked(key)) return this.#lookUpInOrder(key, given, load, policy);
+      if (this.#order.isBlocked(key, true)) return this.#lookUpInOrder(key, given, load, policy);
       const write = this.#writer.pending.get(key);
       return write ? this.#readBehind(write, key, given, load, policy) : this.#miss(key, given, load, policy, false);
     }
@@ -439,7 +438,7 @@ export class NearCache extends EventEmitter {
 
   /** @param {string} key @param {Key} given @param {Loader<any, any>} [load] @param {Policy} [policy] */
   #lookUpInOrder(key, given, load, policy) {
-    return this.#order.enqueue(key, () => this.#lookUp(key, given, load, policy));
+    return this.#order.enqueue(key, () => this.#lookUp(key, given, load, policy), { isByKey: true });
   }
 
   /**
@@ -505,22 +504,22 @@ export class NearCache extends EventEmitter {
   }
 
   /**
-   * A read behind a write of this cache gets that write's value, so later writes need not wait for it. If another client may have written
-   * since, it asks the cluster, and they do wait.
+   * A read behind a write of this cache gets that write's value, so later writes need not wait for it. If anybody may have written
+   * since, it asks the cluster.
    * @param {import("./writer.js").Pending} write @param {string} key @param {Key} given @param {Loader<any, any>} [load] @param {Policy} [policy]
    */
-  #readBehind({ text, outcome, log, index, at }, key, given, load, policy) {
+  #readBehind({ text, outcome, log, index, at, place, timed }, key, given, load, policy) {
     const { maxStalenessMs, softTimeoutMs, staleForMs } = this.#options;
-    const isNewest = performance.now() - at < maxStalenessMs && !(log && log.newestChange(key, slotOf(key)) > index);
+    const isChanged = place.isFollowed() || (log !== undefined && log.newestChange(key, slotOf(key)) > index);
+    const isNewest = !isChanged && performance.now() - at < maxStalenessMs;
+    if (isChanged && timed?.socket) return this.#miss(key, given, load, policy, false);
     const isPatient = !(policy?.staleForMs ?? staleForMs) && !(load && this.#remote.breakerOf(key).isOpen);
     const ended = isPatient ? outcome : within("the cluster", outcome, softTimeoutMs).catch(() => "later");
-    const reading = ended.then((sent) => {
-      const isKnown = (sent === "later" || (sent === "now" && isNewest)) && (text !== null || !load);
-      if (!isKnown) return this.#miss(key, given, load, policy, sent === "later");
+    return ended.then((sent) => {
+      const isKnown = ((sent === "later" && !place.isFollowed()) || (sent === "now" && isNewest)) && (text !== null || !load);
+      if (!isKnown) return this.#miss(key, given, load, policy, sent === "later" && load !== undefined);
       return this.#answer(sent === "now" ? "cluster" : "stale", this.#contentOf(key).decode(key, text));
     });
-    if (!isNewest) this.#order.holdKey(key, ended);
-    return reading;
   }
 
   /**
@@ -531,7 +530,8 @@ export class NearCache extends EventEmitter {
   async #fetch(key, content, breaker, isPatient) {
     const { hardTimeoutMs, softTimeoutMs } = this.#options;
     const start = this.#fetchAndKeep.bind(this, key, content);
-    const flight = this.#order.read(key, this.#fetches.join(key, this.#follower.logAt(key), performance.now(), start));
+    const flight = this.#fetches.join(key, this.#follower.logAt(key), performance.now(), start);
+    if (this.#order.isApart) this.#order.hold(key, flight);
     if (isPatient) return flight;
     const { isOpen } = breaker;
     return within("the cluster", flight, isOpen ? 0 : Math.min(softTimeoutMs, hardTimeoutMs)).catch((error) => {

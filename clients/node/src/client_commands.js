@@ -6,28 +6,32 @@ import { isOfRequest } from "./request.js";
 /** What ioredis sends to set a connection up. Everything else waits for these. */
 const SETUP = new Set(["hello", "auth", "select", "client", "info", "readonly", "cluster", "himport"]);
 const OF_ALL_KEYS = new Set(["flushall", "flushdb", "swapdb", "keys", "scan", "dbsize", "randomkey"]);
+/** Outside a pipeline these wait for all writes, or a further request of one would enter the application's transaction. */
+const OF_TRANSACTIONS = new Set(["multi", "exec", "discard"]);
+/** Commands that change no string. Taking another one for a write costs a miss. */
+const READS = new Set([
+  ...["get", "mget", "getrange", "strlen", "exists", "type", "ttl", "pttl", "expiretime", "pexpiretime", "touch", "object", "memory", "dump"],
+  ...["version", "watch", "keys", "scan", "dbsize", "randomkey", "publish", "spublish", "eval_ro", "evalsha_ro", ...OF_TRANSACTIONS],
+]);
 const SETS = new Set(["set", "setex", "psetex", "mset"]);
+const REMOVALS = new Set(["del", "unlink"]);
 /** Marks a command that has its place in the order. It passes `sendCommand` again after a reconnect or a redirect. */
 const SEEN = Symbol("seen");
 
 export class ClientCommand {
-  #name;
-
-  /** @param {any} command @param {() => void} send */
-  constructor(command, send) {
+  /** @param {any} command @param {boolean} isPipelined @param {() => void} send */
+  constructor(command, isPipelined, send) {
     const keys = command.getKeys();
-    this.#name = command.name.toLowerCase();
+    const name = command.name.toLowerCase();
     this.send = send;
     /** @type {Promise<unknown>} */
     this.reply = command.promise;
-    this.isOfAllKeys = OF_ALL_KEYS.has(this.#name);
+    this.mayWrite = !READS.has(name);
+    this.isRemoval = REMOVALS.has(name);
+    this.isOfAllKeys = OF_ALL_KEYS.has(name) || (!isPipelined && OF_TRANSACTIONS.has(name));
     /** ioredis finds no key in a command that it doesn't know, so the first argument counts as one. @type {string[]} */
     this.keys = (keys.length ? keys : command.args.slice(0, 1)).map((/** @type {unknown} */ key) => idOf(Buffer.isBuffer(key) ? key : String(key)));
-  }
-
-  /** Whether the command has given its keys new values, whatever they held. */
-  async hasReplaced() {
-    return SETS.has(this.#name) && this.reply.then((reply) => String(reply) === "OK", () => false);
+    if (SETS.has(name) || this.isRemoval) this.replaced = () => this.reply.then((reply) => (this.isRemoval ? Number(reply) >= 0 : String(reply) === "OK"), () => false);
   }
 }
 
@@ -38,10 +42,10 @@ export class ClientCommands {
   #pipeline;
 
   /**
-   * @param {any} client @param {() => boolean} isWanted If not, commands pass unseen.
+   * @param {any} client
    * @param {(commands: ClientCommand[]) => void} take Gets a command or a whole pipeline, and must send all of it in one go.
    */
-  constructor(client, isWanted, take) {
+  constructor(client, take) {
     this.#client = client;
     this.#take = take;
     for (const queue of [client.offlineQueue, client.commandQueue, client.prevCommandQueue]) {
@@ -49,12 +53,11 @@ export class ClientCommands {
     }
     const { sendCommand } = client;
     client.sendCommand = (/** @type {any} */ command, /** @type {object | undefined} */ stream, /** @type {unknown} */ node) => {
-      if (this.#pipeline?.stream !== stream) this.#endPipeline();
-      const isShown = (this.#pipeline || isWanted()) && this.#isNew(command, stream);
+      if (this.#pipeline?.stream !== stream) this.endPipeline();
+      const isShown = this.#isNew(command, stream);
       command[SEEN] = true;
       if (!isShown) return sendCommand.call(client, command, stream, node);
-      if (typeof client.options.commandTimeout === "number") command.setTimeout(client.options.commandTimeout);
-      this.#collect(new ClientCommand(command, () => sendCommand.call(client, command, stream, node)), stream);
+      this.#collect(new ClientCommand(command, Boolean(stream), () => sendCommand.call(client, command, stream, node)), stream);
       return command.promise;
     };
   }
@@ -67,7 +70,7 @@ export class ClientCommands {
       automatic.clear();
       for (const pipeline of pipelines) execute(pipeline);
     }
-    this.#endPipeline();
+    this.endPipeline();
   }
 
   /** @param {any} command @param {object | undefined} stream */
@@ -81,15 +84,17 @@ export class ClientCommands {
   /** Nothing marks a pipeline's last command, but all come in one tick. @param {ClientCommand} command @param {object | undefined} stream */
   #collect(command, stream) {
     if (!stream) return this.#take([command]);
-    if (!this.#pipeline) queueMicrotask(() => this.#endPipeline());
+    if (!this.#pipeline) queueMicrotask(() => this.endPipeline());
     this.#pipeline ??= { stream, commands: [] };
     this.#pipeline.commands.push(command);
   }
 
-  #endPipeline() {
+  /** Hands over the pipeline that was called last. */
+  endPipeline() {
     const pipeline = this.#pipeline;
+    if (!pipeline) return;
     this.#pipeline = undefined;
-    if (pipeline) this.#take(pipeline.commands);
+    this.#take(pipeline.commands);
   }
 }
 

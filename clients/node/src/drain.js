@@ -2,7 +2,9 @@
 //
 // ioredis delivers only the commands that it has been given when it is closed, and no event tells of a `quit` in time, so the client's
 // methods are wrapped.
-import { setTimeout as sleep } from "node:timers/promises";
+import { setImmediate as nextTurn, setTimeout as sleep } from "node:timers/promises";
+
+/** @import { Order } from "./order.js" */
 
 /** Work is given up when it has not become less for so long: the time that ioredis gives a socket to close. */
 const MAX_STALL_MS = 2_000;
@@ -25,22 +27,24 @@ export function accept(cache, work) {
 export class Drain {
   #client;
   #siblings;
-  #countWrites;
+  #countDeferred;
   #accepted = 0;
   #isCutShort = false;
   isClosing = false;
+  /** Calls may reach the cache some ticks after the application has made them, as Keyv's do. */
+  lags = false;
 
-  /** @param {object} cache @param {import("./position.js").Client} client @param {() => number} countWrites Those to be waited for. */
-  constructor(cache, client, countWrites) {
+  /** @param {object} cache @param {import("./position.js").Client} client @param {Order} order @param {() => number} countDeferred */
+  constructor(cache, client, order, countDeferred) {
     this.#client = client;
-    this.#countWrites = countWrites;
-    this.#siblings = (byClient.get(client) ?? wrap(client)).add(this);
+    this.#countDeferred = countDeferred;
+    this.#siblings = (byClient.get(client) ?? wrap(client, order)).add(this);
     byCache.set(cache, this);
   }
 
   /** How much work can still be finished. */
   get left() {
-    return this.#isCutShort || this.#client.status === "end" ? 0 : this.#accepted + this.#countWrites();
+    return this.#isCutShort || this.#client.status === "end" ? 0 : this.#accepted + this.#countDeferred();
   }
 
   /** @param {Promise<unknown>} work */
@@ -65,21 +69,26 @@ export class Drain {
   }
 }
 
-/** @param {any} client */
-function wrap(client) {
+/** @param {any} client @param {Order} order */
+function wrap(client, order) {
   /** @type {Set<Drain>} */
   const all = new Set();
   const { quit, disconnect } = client;
+  const last = (/** @type {() => unknown} */ act) => order.entered()?.then(act) ?? act();
   client.quit = (/** @type {unknown[]} */ ...words) => {
     const waitedFor = [...all].filter((drain) => drain.isClosing || client.status !== "reconnecting");
-    return after(waitedFor, () => quit.apply(client, words));
+    for (const drain of waitedFor) if (drain.lags) drain.add(nextTurn());
+    return after(waitedFor, () => last(() => quit.apply(client, words)));
   };
   client.disconnect = (reconnect = false) => {
     if (reconnect) return disconnect.call(client, reconnect);
-    after(client.status === "ready" ? [...all] : [], () => {
+    const end = () => {
       for (const drain of all) drain.cutShort();
       disconnect.call(client, reconnect);
-    });
+    };
+    if (client.status !== "ready") return end();
+    // Of an open cache only what was called so far is waited for: applications also disconnect to get a new connection.
+    after([...all].filter((drain) => drain.isClosing), () => last(end));
   };
   byClient.set(client, all);
   return all;

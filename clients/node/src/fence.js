@@ -1,7 +1,7 @@
-// Fences a write that has left the process, so that it cannot land over a later write. A request names either a deadline that is over
-// before its caller is told of a failure, which takes one round trip, or the version that its key had during the call, which takes two.
+// Fences a write that has left the process: it names the version that its key had during the call, so it cannot land over a later write.
+// That takes two round trips, so a write begins with a deadline instead where it can (timed_write.js).
 //
-// The rules and the script for versions are those of crates/near-cache; docs/internals/near-cache.md explains both kinds.
+// The rules and the script are those of crates/near-cache; docs/internals/near-cache.md explains them.
 // Transactions are avoided: a node commits those of one connection one by one, and plain writes together.
 import { setTimeout as sleep } from "node:timers/promises";
 import { MisdirectedError, isForbidden, isRefused } from "./errors.js";
@@ -30,21 +30,12 @@ end
 const SET = `${FENCE}return redis.call('set', KEYS[1], ARGV[1], 'px', ARGV[2])`;
 const DEL = `#!lua flags=allow-oom\n${FENCE}return redis.call('del', KEYS[1])`;
 
-/** Stands before a script, and takes its last argument. It is short because every write carries it. */
-const DEADLINE = `local t = redis.call('time')
-if t[1] * 1000 + t[2] / 1000 >= tonumber(table.remove(ARGV)) then return {'fenced'} end
-`;
-const TIMED_SET = `${DEADLINE}redis.call('set', KEYS[1], ARGV[1], 'px', ARGV[2]) return redis.call('version', KEYS[1])`;
-const TIMED_DEL = `#!lua flags=allow-oom\n${DEADLINE}redis.call('del', KEYS[1]) return redis.call('version', KEYS[1])`;
-/** A first request passes for so long, which outlasts a failover, and for at most half of its caller's wait. */
-const PASSES_MS = 1_000;
-/** A new leader's clock may be behind the last one's by the time that a heartbeat is under way. */
-const CLOCK_MARGIN_MS = 200;
-
 /** After so many conflicts the key is contended, and a write also passes until a deadline: otherwise it might never win. */
 const MAX_CONFLICTS = 3;
 /** The deadline is two round trips and this much after the last conflict. */
 const GRACE_MS = 50;
+
+const OVERTAKEN = "a later write of the key has overtaken this one";
 
 /** @typedef {(string | number | Buffer)[]} Words */
 
@@ -59,12 +50,6 @@ const GRACE_MS = 50;
  * @typedef {(reply: Promise<Outcome>, wait: Promise<unknown>) => void} Observer
  */
 
-/**
- * What a first request with a deadline needs. The shard's clock shows at least `time`. `unchanged` says whether the key has
- * certainly not changed since the write began.
- * @typedef {{ time: number, unchanged(): Promise<boolean> }} Timing
- */
-
 /** The requests of one write. */
 export class FencedWrite {
   #remote;
@@ -74,8 +59,10 @@ export class FencedWrite {
   #observe;
   /** When the last request began. */
   sentAt = 0;
-  /** Without it, the first request asks for the version. @type {Timing | undefined} */
-  timing;
+  /** If so, no request that writes is sent any more (successors.js). */
+  isFollowed = () => false;
+  /** If so, a request that a node has turned away is not sent to another. */
+  isSuperseded = () => false;
 
   /** @param {import("./remote.js").Remote} remote @param {string} key @param {number} until Its caller waits so long. @param {Observer} [observe] */
   constructor(remote, key, until, observe) {
@@ -87,18 +74,16 @@ export class FencedWrite {
   }
 
   /** @param {string} text @param {number} ttlMs */
-  async set(text, ttlMs) {
-    if (this.timing && (await this.#writeTimed(this.timing, [TIMED_SET, [], [text, ttlMs]]))) return;
+  set(text, ttlMs) {
     // With its option repeated a SET is never an early fill: recovery counts on every acknowledged write being in the log.
     const unfenced = (/** @type {Client} */ client) => client.call("set", this.#name, text, "PX", ttlMs, "PX", ttlMs);
-    await this.#replace((from) => this.setVersion(from, text, ttlMs), [SET, [], [text, ttlMs]], unfenced);
+    return this.#replace((from) => this.setVersion(from, text, ttlMs), [SET, [], [text, ttlMs]], unfenced);
   }
 
   /** Removes the key and its lease. */
   async delete() {
     /** @param {Client} client */
-    const endLease = (client) => this.#remote.withLease(this.#key, (lease) => client.del(nameOf(lease))).catch(() => {}); // or it expires
-    if (this.timing && (await this.#writeTimed(this.timing, [TIMED_DEL, [], []], endLease))) return;
+    const endLease = (client) => this.#remote.endLease(client, this.#key);
     /** @param {string} from */
     const conditional = (from) => this.#writeRepeatable(async (client) => (await Promise.all([this.#remove(client, from), endLease(client)]))[0])
       // The script needs neither free memory nor the right to these commands.
@@ -146,8 +131,6 @@ export class FencedWrite {
 
   /** Runs a script that writes the key, and gives its reply. @param {string} script @param {Words} otherKeys @param {Words} words */
   async evaluate(script, otherKeys, words) {
-    const timed = this.timing && (await this.#writeTimed(this.timing, [DEADLINE + script, otherKeys, words]));
-    if (timed) return timed.reply;
     return this.#evaluate(FENCE + script, otherKeys, words, await this.#version(), 0);
   }
 
@@ -156,43 +139,10 @@ export class FencedWrite {
     return this.#send(ask, true);
   }
 
-  /** Resolves when the writes that the shard has taken so far are done. No key has this version, so nothing is changed. */
-  async awaitEarlier() {
-    await this.read((client) => client.call("set", this.#name, "", "PX", 1, "IFVERSION", "0-0"));
-  }
-
   /** The key's value, and the version that has it. @returns {Promise<{ text: string | null, version: string }>} */
   async inspect() {
     const [text, version] = await this.read((client) => transact(client, ["get", this.#name], ["call", "version", this.#name]));
     return { text, version };
-  }
-
-  /**
-   * Sends the first request with a deadline. Undefined: it has had no effect and never will, so the write goes on by versions.
-   * @param {Timing} timing @param {[script: string, otherKeys: Words, words: Words]} scripted @param {(client: Client) => Promise<unknown>} [also]
-   */
-  async #writeTimed({ time, unchanged }, [script, otherKeys, words], also) {
-    this.timing = undefined;
-    const now = performance.now();
-    const passesMs = Math.floor(Math.min(PASSES_MS, (this.#until - now) / 2, this.#until - now - CLOCK_MARGIN_MS));
-    if (passesMs <= 0) return undefined;
-    /** @param {Client} client @returns {Promise<Outcome>} */
-    const ask = async (client) => {
-      /** @type {Promise<any>} */
-      const writing = client.eval(script, 1 + otherKeys.length, this.#name, ...otherKeys, ...words, time + passesMs);
-      const [reply] = await Promise.all([writing, also?.(client)]);
-      return typeof reply === "string" ? { isWritten: true, version: reply } : { isWritten: reply[0] !== "fenced", reply };
-    };
-    try {
-      const outcome = await this.#write(ask);
-      return outcome.isWritten ? outcome : undefined;
-    } catch (error) {
-      // A plain command may pass where a script is refused, or gets the error that the caller knows.
-      if (isRefused(error) || error instanceof UnsentError) return undefined;
-      await sleep(Math.max(now + passesMs + CLOCK_MARGIN_MS - performance.now(), 0));
-      // If it has landed, a later write may have followed it.
-      if (!(await unchanged().catch(() => false))) throw error;
-    }
   }
 
   /**
@@ -212,11 +162,12 @@ export class FencedWrite {
     } catch (error) {
       if (!isForbidden(error)) throw error;
     }
-    await this.#write((client) => unfenced(client).then(() => ({ isWritten: true })));
+    await this.write((client) => unfenced(client).then(() => ({ isWritten: true })));
   }
 
   /** Empty if the user may not ask. @returns {Promise<string>} */
   async #version() {
+    if (this.isFollowed()) throw new UnsentError(OVERTAKEN);
     try {
       return await this.read((client) => versionOf(client, this.#key));
     } catch (error) {
@@ -234,7 +185,7 @@ export class FencedWrite {
         if (reply?.[0] === "fenced") return { isWritten: false, version: reply[1], now: Number(reply[2]) };
         return { isWritten: true, reply };
       };
-      const outcome = await (deadline || !version ? this.#write(ask) : this.#writeRepeatable(ask)).catch(async (error) => {
+      const outcome = await (deadline || !version ? this.write(ask) : this.#writeRepeatable(ask)).catch(async (error) => {
         // The caller is told of a failure only when the request can no longer pass.
         if (deadline && !isRefused(error)) await sleep(Math.max(overAt - performance.now(), 0));
         throw error;
@@ -252,16 +203,17 @@ export class FencedWrite {
    * @param {(client: Client) => Promise<Outcome>} ask
    */
   #writeRepeatable(ask) {
-    return this.#write(ask).catch(async (error) => {
+    return this.write(ask).catch(async (error) => {
       if (isRefused(error) || error instanceof UnsentError) throw error;
-      const outcome = await this.#write(ask).catch(() => undefined);
+      const outcome = await this.write(ask).catch(() => undefined);
       if (outcome?.isWritten) return outcome;
       throw error;
     });
   }
 
   /** @param {(client: Client) => Promise<Outcome>} ask */
-  #write(ask) {
+  write(ask) {
+    if (this.isFollowed()) return Promise.reject(new UnsentError(OVERTAKEN));
     /** @type {Promise<Outcome> | undefined} */
     let reply;
     const wait = this.#send((client) => (reply = ask(client)), false);
@@ -275,7 +227,7 @@ export class FencedWrite {
     const timeoutMs = Math.round(this.#until - this.sentAt);
     if (timeoutMs <= 1) return Promise.reject(new UnsentError("the cluster has not answered within the time of a write"));
     this.#remote.gather(this.#key);
-    return this.#remote.send(this.#key, ask, { isRead, once: !isRead, timeoutMs });
+    return this.#remote.send(this.#key, ask, { isRead, once: !isRead, isSuperseded: isRead ? undefined : this.isSuperseded, timeoutMs });
   }
 }
 

@@ -88,13 +88,24 @@ export class Newest {
   }
 
   /**
+   * The script of a write, its keys after the first, and its arguments.
+   * @param {string} key @param {Stamp} stamp @param {{ text: string | null, ttlMs: number, version: string }} write
+   * @returns {Parameters<FencedWrite["evaluate"]>}
+   */
+  script(key, { at, number }, { text, ttlMs, version }) {
+    const words = [this.#clock.timeOf(at), this.#writer, number, version, ...(text === null ? [0, ""] : [ttlMs, text])];
+    return [SCRIPT, [nameOf(recordOf(key) ?? key)], words];
+  }
+
+  /**
    * Writes `text` for `ttlMs`, or removes the key if it is null. `version`: what the key may be besides what the record says.
    * @param {FencedWrite} fenced @param {string} key @param {Stamp} stamp @param {{ text: string | null, ttlMs: number, version: string }} write
+   * @param {unknown} [first] The reply to a first attempt that has been made.
    */
-  async write(fenced, key, { at, number }, { text, ttlMs, version }) {
+  async write(fenced, key, stamp, write, first) {
     for (let attempt = 1; ; attempt++) {
-      const words = [this.#clock.timeOf(at), this.#writer, number, version, ...(text === null ? [0, ""] : [ttlMs, text])];
-      const { outcome, risen } = this.#hear(fenced, await fenced.evaluate(SCRIPT, [nameOf(recordOf(key) ?? key)], words));
+      const reply = attempt === 1 && first ? first : await fenced.evaluate(...this.script(key, stamp, write));
+      const { outcome, risen } = this.#hear(fenced, reply);
       if (outcome !== "older" || risen < 1 || attempt === MAX_ATTEMPTS) return outcome;
     }
   }

@@ -1,13 +1,13 @@
 // Keeps the calls of caches, and the commands that the application gives the same client, in the order in which they were made.
 //
-// The connection alone would not, because a write may need a further request (fence.js). So:
+// The connection does that by itself for a write that enters it with its call, and then nothing waits here. A write that needs a round
+// trip first (fence.js) puts a *hold* on its key, and perhaps on its *lane*: its slot for a Cluster client, and everything for another.
 //
-// 1. A command waits for the end of earlier writes of its keys.
-// 2. A command waits for earlier commands and writes of its *lane* that are not in the connection yet. A lane is a slot for a Cluster
-//    client, and everything for another.
-// 3. A call of a cache starts after earlier calls and commands of its key.
+// 1. A command waits for the holds on its keys and lanes, and for the calls of its keys and the commands of its lanes that wait.
+// 2. A call waits for the calls and commands of its key that wait, and unless it is ordered by key alone, for those of its lane.
 //
-// Everything waits only for what was called before it, and a write ends within its timeout. That bounds what is queued here.
+// A hold or a reply is waited for until MAX_WAIT_MS after the waiter's own call, which bounds these queues. A write that is overtaken
+// then must yield (successors.js).
 import { ClientCommands } from "./client_commands.js";
 import { slotOf } from "./keys.js";
 import { Tails } from "./tails.js";
@@ -16,12 +16,18 @@ import { within } from "./within.js";
 /** @import { ClientCommand } from "./client_commands.js" */
 /** @import { Client } from "./position.js" */
 
-/** So long a call waits for an earlier command on another connection, which may be a blocking one. */
-const MAX_REPLY_WAIT_MS = 2_000;
+const MAX_WAIT_MS = 1_500;
 /** Stands for the keys of a command such as FLUSHALL. */
 const ALL_KEYS = Symbol("all keys");
 
-/** @typedef {string | typeof ALL_KEYS} Name */
+/** A key, a lane, or all keys. @typedef {string | number | typeof ALL_KEYS} Name */
+
+/**
+ * A command that may write, or another cache's write. `replaced` is there if it would leave nothing of what its keys held, and says whether it has.
+ * @typedef {{ keys: string[], isOfAllKeys: boolean, isRemoval: boolean, replaced?: () => Promise<boolean> }} Change
+ */
+
+/** A cache hears of each change when it is `called`, and again when it is `sent`. @typedef {Record<"called" | "sent", (change: Change) => void>} Watcher */
 
 /** @type {WeakMap<Client, Order>} */
 const orders = new WeakMap();
@@ -33,18 +39,24 @@ export function orderOf(client, isApart) {
   return order;
 }
 
+/** @param {(Promise<void> | undefined)[]} tails @param {number} calledAt */
+function waitFor(tails, calledAt) {
+  const leftMs = calledAt + MAX_WAIT_MS - performance.now();
+  if (leftMs > 0 && tails.some(Boolean)) return within("the cluster", Promise.all(tails), Math.ceil(leftMs)).catch(() => {});
+}
+
 export class Order {
-  /** Are shown each command when it is sent. @type {Set<(command: ClientCommand) => void>} */
+  /** @type {Set<Watcher>} */
   watchers = new Set();
-  #commands;
-  #isApart;
-  #isCluster;
-  /** Calls that have not started, and commands that have not been sent. @type {Tails<Name>} */
+  isApart;
+  #client;
+  #source;
+  /** @type {Tails<Name>} */
+  #holds = new Tails();
+  /** Calls that have not started. @type {Tails<Name>} */
+  #calls = new Tails();
+  /** Commands that have not been sent, by key; by lane also calls. @type {Tails<Name>} */
   #queued = new Tails();
-  /** Writes that have started and not ended, and likewise reads on another connection. @type {Tails<Name>} */
-  #writes = new Tails();
-  /** @type {Tails<number>} */
-  #lanes = new Tails();
   /** Commands that were sent on another connection than the caches', and are not answered. @type {Tails<Name>} */
   #unanswered = new Tails();
   /** The key of the queued call that is starting, which must not be queued again. @type {string | undefined} */
@@ -52,37 +64,35 @@ export class Order {
 
   /** @param {Client} client @param {boolean} isApart */
   constructor(client, isApart) {
-    this.#isApart = isApart;
-    this.#isCluster = "nodes" in client;
-    const isWanted = () => isApart || this.size + this.watchers.size > 0;
-    this.#commands = new ClientCommands(client, isWanted, (commands) => this.#take(commands));
+    this.isApart = isApart;
+    this.#client = client;
+    this.#source = new ClientCommands(client, (commands) => this.#take(commands));
   }
 
-  /** A measure of what is queued or being written; 0 if nothing is. */
-  get size() {
-    return this.#queued.size + this.#writes.size + this.#lanes.size;
-  }
-
-  /** Whether a call has to wait even if this process has the key's value. @param {string} key */
+  /** Whether a read has to wait even if this process has the key's value. @param {string} key */
   isQueued(key) {
-    return this.#queued.size > 0 && key !== this.#starting && Boolean(this.#queued.of(key) ?? this.#queued.of(ALL_KEYS));
+    this.#source.endPipeline();
+    return this.#calls.size > 0 && key !== this.#starting && this.#calls.of(key) !== undefined;
   }
 
   /** Whether a call that needs the cluster has to wait. @param {string} key */
-  isBlocked(key) {
+  isBlocked(key, isByKey = false) {
     if (key === this.#starting) return false;
-    this.#commands.flush();
-    return this.isQueued(key) || Boolean(this.#unanswered.of(key) ?? this.#unanswered.of(ALL_KEYS));
+    this.#source.flush();
+    if (this.#calls.size + this.#queued.size + this.#unanswered.size === 0) return false;
+    return [...this.#before(key, isByKey), ...this.#replies(key)].some(Boolean);
   }
 
   /**
    * Starts a call in its order, and not before `ready` resolves.
-   * @template T @param {string} key @param {() => T | Promise<T>} start @param {Promise<unknown>} [ready] @returns {Promise<T>}
+   * @template T @param {string} key @param {() => T | Promise<T>} start @param {{ isByKey?: boolean, ready?: Promise<unknown> }} options
+   * @returns {Promise<T>}
    */
-  enqueue(key, start, ready) {
-    if (this.#starting === undefined) this.#commands.flush();
-    const earlier = Promise.all([this.#queued.of(key), this.#queued.of(ALL_KEYS), ready]);
-    const started = earlier.then(() => this.#replies(key)).then(() => {
+  enqueue(key, start, { isByKey = false, ready } = {}) {
+    if (this.#starting === undefined) this.#source.flush();
+    const calledAt = performance.now();
+    const earlier = Promise.all([...this.#before(key, isByKey), ready]).then(() => waitFor(this.#replies(key), calledAt));
+    const started = earlier.then(() => {
       this.#starting = key;
       try {
         return { outcome: start() };
@@ -90,73 +100,83 @@ export class Order {
         this.#starting = undefined;
       }
     });
-    this.#queued.add(key, started);
+    this.#calls.add(key, started);
+    if (!isByKey && !this.isApart) this.#queued.add(this.#laneOf(key), started);
     return started.then(({ outcome }) => outcome);
   }
 
-  /**
-   * Starts a write in its order: at once, if nothing is in its way.
-   * @template T @param {string} key @param {() => Promise<T>} start @returns {Promise<T>}
-   */
-  write(key, start) {
-    if (this.isBlocked(key)) return this.holdLane(key, this.enqueue(key, () => this.write(key, start)));
-    const writing = start();
-    this.#writes.add(key, writing);
-    return writing;
+  /** Starts a call in its order: at once, if nothing is in its way. @template T @param {string} key @param {() => Promise<T>} start */
+  start(key, start, isByKey = false) {
+    return this.isBlocked(key, isByKey) ? this.enqueue(key, start, { isByKey }) : start();
   }
 
-  /** For a write that has not entered the connection with its call. @template T @param {string} key @param {Promise<T>} writing */
-  holdLane(key, writing) {
-    if (!this.#isApart) this.#lanes.add(this.#isCluster ? slotOf(key) : 0, writing);
-    return writing;
+  /** Makes later commands wait for a request that they would overtake. @template T @param {string} key @param {Promise<T>} request */
+  hold(key, request, isByKey = true) {
+    this.#holds.add(key, request);
+    if (!isByKey && !this.isApart) this.#holds.add(this.#laneOf(key), request);
+    return request;
   }
 
-  /** Later commands would overtake a read on another connection. @template T @param {string} key @param {Promise<T>} reading */
-  read(key, reading) {
-    if (this.#isApart) this.#writes.add(key, reading);
-    return reading;
+  /** Tells the other caches of a write. @param {Watcher} writer @param {Change} change */
+  announce(writer, change) {
+    for (const watcher of this.watchers) if (watcher !== writer) watcher.sent(change);
   }
 
-  /** Makes later calls and commands of a key wait. @param {string} key @param {Promise<unknown>} until */
-  holdKey(key, until) {
-    this.#queued.add(key, until);
+  /** Resolves when all that was called so far is in the connection; undefined if it is already. */
+  entered() {
+    this.#source.flush();
+    const calledAt = performance.now();
+    const queued = [...this.#calls.all(), ...this.#queued.all()];
+    return queued.length ? Promise.all(queued).then(() => waitFor(this.#holds.all(), calledAt)) : waitFor(this.#holds.all(), calledAt);
   }
 
-  /** Takes in the commands that the client has kept back. */
-  flush() {
-    this.#commands.flush();
+  /** @param {string} key */
+  #laneOf(key) {
+    return "nodes" in this.#client ? slotOf(key) : 0;
+  }
+
+  /** @param {string} key @param {boolean} isByKey */
+  #before(key, isByKey) {
+    const lane = isByKey || this.isApart ? undefined : this.#queued.of(this.#laneOf(key));
+    return [this.#calls.of(key), this.#queued.of(key), this.#queued.of(ALL_KEYS), lane];
   }
 
   /** @param {string} key */
   #replies(key) {
-    const replies = [this.#unanswered.of(key), this.#unanswered.of(ALL_KEYS)];
-    if (replies.some(Boolean)) return within("the client", Promise.all(replies), MAX_REPLY_WAIT_MS).catch(() => {});
+    return this.#client.status === "reconnecting" ? [] : [this.#unanswered.of(key), this.#unanswered.of(ALL_KEYS)];
   }
 
   /** @param {ClientCommand[]} commands */
   #take(commands) {
+    if (this.#holds.size + this.#calls.size + this.#queued.size === 0) return this.#send(commands);
+    const calledAt = performance.now();
     const isOfAllKeys = commands.some((command) => command.isOfAllKeys);
     const keys = commands.flatMap((command) => command.keys);
-    /** @type {Name[]} */
-    const names = isOfAllKeys ? [ALL_KEYS] : keys;
-    const lanes = this.#isCluster ? [...new Set(keys.map((key) => slotOf(key)))] : [0];
-    const named = (/** @type {Tails<Name>} */ tails) => (isOfAllKeys ? tails.all() : [...keys.map((key) => tails.of(key)), tails.of(ALL_KEYS)]);
-    const earlier = [...named(this.#queued), ...named(this.#writes), ...lanes.map((lane) => this.#lanes.of(lane))];
-    if (!earlier.some(Boolean)) return this.#send(commands);
-    // Writes that were queued have started by then.
-    const sent = Promise.all(earlier).then(() => Promise.all(named(this.#writes))).then(() => this.#send(commands));
+    const lanes = "nodes" in this.#client ? keys.map((key) => slotOf(key)) : [0];
+    const names = [...new Set([...keys, ...lanes])];
+    const named = (/** @type {Tails<Name>} */ tails) => (isOfAllKeys ? tails.all() : [tails.of(ALL_KEYS), ...names.map((name) => tails.of(name))]);
+    const earlier = [...named(this.#calls), ...named(this.#queued)];
+    if (![...earlier, ...named(this.#holds)].some(Boolean)) return this.#send(commands);
+    // The calls that wait put their holds when they start.
+    const sent = Promise.all(earlier).then(() => waitFor(named(this.#holds), calledAt)).then(() => this.#send(commands));
     for (const name of names) this.#queued.add(name, sent);
-    for (const lane of lanes) this.#lanes.add(lane, sent);
+    if (isOfAllKeys) this.#queued.add(ALL_KEYS, sent);
+    for (const command of commands) this.#tell("called", command);
   }
 
   /** @param {ClientCommand[]} commands */
   #send(commands) {
     for (const command of commands) {
       command.send();
-      for (const watch of this.watchers) watch(command);
-      if (!this.#isApart) continue;
-      if (command.isOfAllKeys) this.#unanswered.add(ALL_KEYS, command.reply);
-      else for (const key of command.keys) this.#unanswered.add(key, command.reply);
+      this.#tell("sent", command);
+      if (!this.isApart) continue;
+      if (command.isOfAllKeys && command.mayWrite) this.#unanswered.add(ALL_KEYS, command.reply);
+      for (const key of command.keys) this.#unanswered.add(key, command.reply);
     }
+  }
+
+  /** @param {keyof Watcher} event @param {ClientCommand} command */
+  #tell(event, command) {
+    if (command.mayWrite) for (const watcher of this.watchers) watcher[event](command);
   }
 }

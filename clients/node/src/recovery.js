@@ -139,10 +139,9 @@ export class Recovery {
     for (const [key, intent] of this.#intents) if (intent.isWaiting) this.#giveUp(key, intent, why);
   }
 
-  /** The key's intent, if it waits for the cluster. @param {string} key */
-  deferred(key) {
-    const intent = this.#intents.get(key);
-    return intent?.isWaiting ? intent : undefined;
+  /** The key's intent. @param {string} key */
+  of(key) {
+    return this.#intents.get(key);
   }
 
   /** Own writes matter until the log has told of them. @param {string} key */

@@ -1,6 +1,6 @@
 // The way to the cluster for reads and writes: the client, how long a reply is waited for, and the names of leases.
 import { MisdirectedError, isForbidden } from "./errors.js";
-import { idInSlot, slotOf, tagOf } from "./keys.js";
+import { idInSlot, nameOf, slotOf, tagOf } from "./keys.js";
 import { Transport } from "./transport.js";
 
 /** @import { Client } from "./position.js" */
@@ -84,6 +84,16 @@ export class Remote {
       this.#isConfined = true;
       return send(this.leaseOf(key));
     });
+  }
+
+  /** If that fails, the lease expires. @param {Client} client @param {string} key */
+  endLease(client, key) {
+    return this.withLease(key, (lease) => client.del(nameOf(lease))).catch(() => {});
+  }
+
+  /** @param {string} key */
+  socketOf(key) {
+    return this.#transport.socketOf(key);
   }
 
   close() {

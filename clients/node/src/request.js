@@ -27,10 +27,11 @@ export class Request {
   #units = [];
   #cancelled;
 
-  /** @param {{ once?: boolean, isRead?: boolean }} options @param {(reason: Error) => void} cancelled */
-  constructor({ once = false, isRead = false }, cancelled) {
+  /** @param {{ once?: boolean, isRead?: boolean, isSuperseded?: () => boolean }} options @param {(reason: Error) => void} cancelled */
+  constructor({ once = false, isRead = false, isSuperseded }, cancelled) {
     this.once = once;
     this.isRead = isRead;
+    this.isSuperseded = isSuperseded;
     this.#cancelled = cancelled;
   }
 
@@ -99,6 +100,7 @@ function toWritable(socket) {
   const unit = this[UNIT];
   const { request } = unit;
   if (request.once && unit.attempts) request.cancel(new Error("the connection broke before the cluster had answered"));
+  if (request.isSuperseded?.()) request.cancel(new Error("a later write of the key has overtaken this one"));
   if (request.reason) {
     this.reject(request.reason);
     return PING;

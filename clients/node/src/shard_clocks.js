@@ -1,4 +1,4 @@
-// What time it is at least by each shard's clock, for the deadlines of writes (fence.js).
+// What time it is at least by each shard's clock, for the deadlines of writes (timed_write.js).
 //
 // An estimate that is too low only makes a write miss its deadline. One that is too high would let it land after its caller has given up.
 import { isRefused } from "./errors.js";

@@ -38,8 +38,8 @@ export class UnsentError extends Error {}
 
 /**
  * `once`: what may have been executed is not repeated, even while the caller waits. `isRead`: nobody needs a late reply. `timeoutMs`
- * replaces the usual one.
- * @typedef {{ once?: boolean, isRead?: boolean, timeoutMs?: number }} SendOptions
+ * replaces the usual one. `isSuperseded`: a later write is on its way, which this one must not follow to another node.
+ * @typedef {{ once?: boolean, isRead?: boolean, isSuperseded?: () => boolean, timeoutMs?: number }} SendOptions
  */
 
 export class Transport {
@@ -113,11 +113,17 @@ export class Transport {
       // Not with `error`, which the client might take for a reason to try again.
       request.cancel(new Error("the request was cancelled"));
       if (isRefused(error)) breaker.answered(performance.now());
-      else this.#failed(key, breaker, request, askedAt);
+      else if (!(request.isUnsent && request.isSuperseded?.())) this.#failed(key, breaker, request, askedAt);
       throw request.isUnsent && !isRefused(error) ? new UnsentError(error.message, { cause: error }) : error;
     } finally {
       this.#waiting.delete(request);
     }
+  }
+
+  /** Where a request for a key would be written now; undefined if it would wait for a connection. @param {string} key */
+  socketOf(key) {
+    const node = this.#nodeOf(key);
+    return this.#detour.current.client.status === "ready" && node?.status === "ready" && node.stream.writable ? node.stream : undefined;
   }
 
   /** Ends its own connections. Requests that wait on the client's go on. */

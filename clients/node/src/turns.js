@@ -4,7 +4,7 @@
 // So a busy key costs few requests.
 import { isRefused } from "./errors.js";
 
-/** @typedef {{ kind: string, run(): Promise<any>, resolve(outcome: any): void, reject(error: unknown): void }} Write */
+/** @typedef {{ kind: string | object, run(): Promise<any>, resolve(outcome: any): void, reject(error: unknown): void }} Write */
 
 export class Turns {
   /** Of each key that is being written, the runs of writes that wait. @type {Map<string, Write[][]>} */
@@ -15,7 +15,7 @@ export class Turns {
     return this.#waiting.has(key);
   }
 
-  /** @template T @param {string} key @param {string} kind @param {() => Promise<T>} run @returns {Promise<T>} */
+  /** @template T @param {string} key @param {string | object} kind @param {() => Promise<T>} run @returns {Promise<T>} */
   take(key, kind, run) {
     return new Promise((resolve, reject) => {
       const [write, runs] = [{ kind, run, resolve, reject }, this.#waiting.get(key)];

@@ -1,33 +1,45 @@
-// Sends writes, in the order of their calls (order.js), one at a time per key (turns.js) and fenced (fence.js).
-// What can't be written is remembered (recovery.js) and written when the cluster is back.
-import { setTimeout as sleep } from "node:timers/promises";
+// Sends writes in the order of their calls (order.js): with a deadline (timed_write.js), or else by versions (fence.js) and one at a time
+// per key (turns.js). What can't be written is remembered (recovery.js) and written when the cluster is back (replay.js).
 import { MisdirectedError, isRefused } from "./errors.js";
 import { FencedWrite, versionOf } from "./fence.js";
-import { nameOf, slotOf } from "./keys.js";
+import { slotOf } from "./keys.js";
 import { OwnWrites } from "./own_writes.js";
-import { readAt } from "./position.js";
+import { Replay } from "./replay.js";
 import { ShardClocks } from "./shard_clocks.js";
+import { Successors } from "./successors.js";
+import { TIMED_DELETE, TimedWrite, passesFor, timedScript, timedSet } from "./timed_write.js";
+import { UnsentError } from "./transport.js";
 import { Turns } from "./turns.js";
 import { within } from "./within.js";
 
-/** @import { Intent, Recovery } from "./recovery.js" */
+/** @import { Sent } from "../index.js" */
+/** @import { Outcome } from "./fence.js" */
 /** @import { Newest, Stamp } from "./newest.js" */
-
-/** While something waits to be written, that is looked at so often, and so many are written at once. */
-const LOOKS_MS = 100;
-const AT_ONCE = 64;
-/** The same while the cache closes. */
-const CLOSING_LOOKS_MS = 10;
-const CLOSING_AT_ONCE = 1_000;
-/** A write that waits for its log looks so often. */
-const POLL_MS = 10;
-const REMOVAL = { text: null, ttlMs: Infinity };
-
-/** @typedef {"recovered" | "overtaken" | "dropped"} How */
+/** @import { Change, Watcher } from "./order.js" */
+/** @import { Client } from "./position.js" */
+/** @import { Intent, Recovery } from "./recovery.js" */
+/** @import { Place } from "./successors.js" */
 
 /**
- * A write that has started. Its `outcome` is undefined unless the key has, or is to get, this `text`.
- * @typedef {import("./written_values.js").Start & { text: string | null, outcome: Promise<"now" | "later" | undefined> }} Pending
+ * Writes without a deadline hold up the client's commands of all keys until they have gone on for so long. That covers a start or a
+ * failover. If it lasted, as for a user without scripts, all writes and commands would take their round trips one after the other.
+ */
+const MAX_STRICT_MS = 1_000;
+const REMOVAL = { text: null, ttlMs: Infinity };
+
+/**
+ * `later` is what the key is to be if the write fails. `scripted` is its form with a deadline, if it has one. `finish` does what is left
+ * after a first request that has passed, and everything without one. `sentText` is what it writes, if not the text for later. Unless it
+ * `isWritten`, the intent stays to hide older values, and the caller must write the key again.
+ * @typedef {{ kind: "replace" | "keep", later: { text: string | null, ttlMs: number, stamp?: Stamp }, sentText?: string, isWritten?(): boolean,
+ *   scripted?: import("./timed_write.js").Scripted, finish(fenced: FencedWrite, first?: Outcome): Promise<unknown> }} Write
+ */
+
+/**
+ * A write that has started. Its `outcome` is undefined unless the key has, or is to get, this `text`. `isSuperseded`: the next write has
+ * followed its `timed` request.
+ * @typedef {import("./written_values.js").Start & { text: string | null, place: Place, timed?: TimedWrite, isSuperseded?: boolean,
+ *   outcome: Promise<Sent | undefined> }} Pending
  */
 
 /**
@@ -35,23 +47,35 @@ const REMOVAL = { text: null, ttlMs: Infinity };
  * @typedef {{ remote: import("./remote.js").Remote, follower: import("./follower.js").Follower, recovery: Recovery, newest?: Newest,
  *   options: { maxIntents: number, softTimeoutMs: number, hardTimeoutMs: number },
  *   order: import("./order.js").Order, values: import("./written_values.js").WrittenValues,
- *   closing: AbortSignal, closed: AbortSignal, written(key: string): void, report: import("./errors.js").Report }} Parts
+ *   closing: AbortSignal, closed: AbortSignal, accept(work: Promise<unknown>): void, written(key: string): void,
+ *   report: import("./errors.js").Report }} Parts
  */
 
 export class Writer {
-  #parts;
-  #isReplaying = false;
-  #turns = new Turns();
-  #own;
-  #clocks;
   /** The last write of each key that is being written. @type {Map<string, Pending>} */
   pending = new Map();
+  #parts;
+  #turns = new Turns();
+  #successors = new Successors();
+  #own;
+  #replay;
+  #clocks;
+  /** Since when no write has had a deadline. */
+  #untimedSince = Infinity;
+  /** @type {Watcher} */
+  #watcher = {
+    called: ({ keys }) => keys.forEach(this.#parts.written),
+    sent: (change) => (change.isOfAllKeys ? this.#successors.keys() : change.keys).forEach((key) => this.#yieldTo(change, key)),
+  };
 
   /** @param {Parts} parts */
   constructor(parts) {
     this.#parts = parts;
     this.#own = new OwnWrites(parts.recovery);
+    this.#replay = new Replay(parts, this.#own);
     this.#clocks = new ShardClocks(parts.remote);
+    parts.order.watchers.add(this.#watcher);
+    parts.closed.addEventListener("abort", () => parts.order.watchers.delete(this.#watcher));
   }
 
   /** @param {string} key @param {string} text @param {number} ttlMs */
@@ -59,14 +83,18 @@ export class Writer {
     // To the script, a time to live of 0 means a removal; SET refuses it.
     const stamp = ttlMs > 0 ? this.#parts.newest?.stamp(key, performance.now()) : undefined;
     if (stamp) return this.#writeNewest(key, { text, ttlMs, stamp });
-    return this.#write(key, "replace", (intent) => this.#timed(key, intent).set(text, ttlMs), { text, ttlMs });
+    /** @type {Write["finish"]} */
+    const finish = async (fenced, first) => first ?? fenced.set(text, ttlMs);
+    return this.#write(key, { kind: "replace", later: { text, ttlMs }, scripted: timedSet(text, ttlMs), finish });
   }
 
   /** Ends the key's lease too: nobody is to wait for a load that can't be kept. @param {string} key */
   delete(key) {
-    const stamp = this.#parts.newest?.stamp(key, performance.now());
-    if (stamp) return this.#writeNewest(key, { text: null, ttlMs: Infinity, stamp });
-    return this.#write(key, "replace", (intent) => this.#timed(key, intent).delete());
+    const { remote, newest } = this.#parts;
+    const stamp = newest?.stamp(key, performance.now());
+    if (stamp) return this.#writeNewest(key, { ...REMOVAL, stamp });
+    const scripted = { ...TIMED_DELETE, also: (/** @type {Client} */ client) => remote.endLease(client, key) };
+    return this.#write(key, { kind: "replace", later: REMOVAL, scripted, finish: async (fenced, first) => first ?? fenced.delete() });
   }
 
   /**
@@ -75,16 +103,13 @@ export class Writer {
    * @param {string} key @param {string} text @param {number} ttlMs @param {() => Promise<unknown>} store
    */
   async writeThrough(key, text, ttlMs, store) {
-    const { remote, order, options, report } = this.#parts;
+    const { values, options, report } = this.#parts;
     const begunAt = performance.now();
-    const earlier = order.write(key, () => this.#turns.take(key, "wait", async () => {}));
-    const asking = earlier.then(() => remote.send(key, (client) => versionOf(client, key), { isRead: true }));
-    const from = await within("the cluster", asking, options.softTimeoutMs).catch(() => undefined);
+    const from = await within("the cluster", this.#versionInOrder(key), options.softTimeoutMs).catch(() => undefined);
     const isUnanswered = this.#own.unanswered(key);
     await store();
     let isKept = false;
-    const keep = async (/** @type {Intent} */ intent, /** @type {string} */ from) => {
-      const fenced = this.#fenced(key, intent, text);
+    const keep = async (/** @type {FencedWrite} */ fenced, /** @type {string} */ from) => {
       isKept = (await fenced.setVersion(from, text, ttlMs)).isWritten;
       if (isKept) return;
       const there = await fenced.inspect();
@@ -92,10 +117,11 @@ export class Writer {
       isKept = (await fenced.setVersion(there.version, text, ttlMs)).isWritten;
     };
     const start = this.#startOf(key);
-    const sent = from && (await this.#write(key, "keep", (intent) => keep(intent, from), REMOVAL, () => isKept).catch((error) => {
+    const write = { later: REMOVAL, sentText: text, isWritten: () => isKept };
+    const sent = from && (await this.#write(key, { ...write, kind: "keep", finish: (fenced) => keep(fenced, from) }).catch((error) => {
       if (isRefused(error) && !(error instanceof MisdirectedError)) report(error, "a value was not cached");
     }));
-    if (isKept) this.#parts.values.stored(key, text, ttlMs, start);
+    if (isKept) values.stored(key, text, ttlMs, start);
     if (sent && (isKept || sent === "later")) return sent;
     return this.delete(key).catch((cause) => {
       throw new Error(`the source has the value of ${key}, the cluster perhaps an old one`, { cause });
@@ -121,12 +147,106 @@ export class Writer {
    * @param {string} key @param {{ text: string, ttlMs: number }} value @param {Parameters<FencedWrite["evaluate"]>} script
    */
   evaluate(key, value, ...script) {
-    const { remote, order, options } = this.#parts;
+    const { remote, order, options, accept } = this.#parts;
     const send = () => {
       const fenced = new FencedWrite(remote, key, performance.now() + options.hardTimeoutMs);
-      return order.holdLane(key, this.#turns.take(key, "script", () => fenced.evaluate(...script)));
+      return order.hold(key, this.#turns.take(key, "script", () => fenced.evaluate(...script)));
     };
-    return order.write(key, () => this.#track(key, value, send, (answer) => (Number(answer) ? "now" : undefined)));
+    const writing = order.start(key, () => this.#track(key, value, send, (answer) => (Number(answer) ? "now" : undefined)), true);
+    accept(writing);
+    return writing;
+  }
+
+  /** The key's version after all writes that were called so far, and before all later ones. @param {string} key */
+  #versionInOrder(key) {
+    const { remote, order } = this.#parts;
+    const ask = () => remote.send(key, (client) => versionOf(client, key), { isRead: true });
+    return order.start(key, () => {
+      if (!this.#turns.isTaken(key) && !order.isApart) return ask();
+      const earlier = this.pending.get(key);
+      if (earlier) earlier.timed = undefined; // the next write must not follow it past this read
+      return order.hold(key, this.#turns.take(key, "wait", ask));
+    });
+  }
+
+  /** @param {string} key @param {{ text: string | null, ttlMs: number, stamp: Stamp }} later */
+  #writeNewest(key, later) {
+    const { remote } = this.#parts;
+    const newest = /** @type {Newest} */ (this.#parts.newest);
+    const write = { ...later, version: "any" };
+    /** @type {Write["finish"]} */
+    const finish = async (fenced, first) => {
+      if (!first && (!newest.knowsClock || remote.client.status !== "ready")) await newest.readClock(fenced, key);
+      const outcome = await newest.write(fenced, key, later.stamp, write, first?.reply);
+      if (later.text === null) remote.send(key, (client) => remote.endLease(client, key)).catch(() => {}); // or it expires
+      return outcome;
+    };
+    const scripted = newest.knowsClock ? timedScript(...newest.script(key, later.stamp, write)) : undefined;
+    return this.#write(key, { kind: "replace", later, scripted, finish });
+  }
+
+  /** @param {string} key @param {Write} write @returns {Promise<Sent>} */
+  #write(key, write) {
+    const { order, accept } = this.#parts;
+    const isByKey = write.kind === "keep" || performance.now() - this.#untimedSince > MAX_STRICT_MS;
+    const writing = order.start(key, () => this.#start(key, write, isByKey), isByKey);
+    accept(writing);
+    return writing;
+  }
+
+  /** @param {string} key @param {Write} write @param {boolean} isByKey */
+  #start(key, write, isByKey) {
+    const { order } = this.#parts;
+    const earlier = this.pending.get(key);
+    const timing = this.#timing(key, write, earlier);
+    const replaced = () => writing.then((sent) => sent === "now", () => false);
+    let hasText = write.kind === "replace";
+    if (hasText) {
+      this.#untimedSince = timing ? Infinity : Math.min(this.#untimedSince, performance.now());
+      order.announce(this.#watcher, { keys: [key], isOfAllKeys: false, isRemoval: write.later.text === null, replaced });
+    }
+    if (timing && earlier) {
+      earlier.isSuperseded = true;
+      this.#successors.follow(key, replaced);
+    }
+    /** @param {Pending} pending */
+    const attempt = (pending) => this.#attempt(key, write, pending.place, async (intent) => {
+      if ((await this.#send(key, write, { intent, pending, timing })) === "older") hasText = false;
+    });
+    const writing = this.#track(key, write.later, attempt, (sent) => (hasText || sent === "later" ? sent : undefined));
+    return timing && !order.isApart ? writing : order.hold(key, writing, isByKey);
+  }
+
+  /** @typedef {{ log: import("./l1.js").Log, time: number, passesMs: number, socket: object }} Timing */
+
+  /**
+   * What a deadline needs, if a write can leave with one now. Behind an unfinished write it can only on the same socket.
+   * @param {string} key @param {Write} write @param {Pending | undefined} earlier @returns {Timing | undefined}
+   */
+  #timing(key, { kind, scripted }, earlier) {
+    const { remote, follower, options } = this.#parts;
+    const log = follower.logAt(key);
+    const passesMs = passesFor(options.hardTimeoutMs);
+    const socket = remote.socketOf(key);
+    if (kind === "keep" || !log || !socket || passesMs <= 0) return undefined;
+    this.#clocks.refresh(log, key, performance.now());
+    if (this.#turns.isTaken(key) && earlier?.timed?.socket !== socket) return undefined;
+    const time = this.#clocks.earliest(log, performance.now());
+    return time === undefined || !scripted ? undefined : { log, time, passesMs, socket };
+  }
+
+  /** @param {string} key @param {Write} write @param {{ intent: Intent, pending: Pending, timing: Timing | undefined }} started */
+  #send(key, { kind, sentText, scripted, finish }, { intent, pending, timing }) {
+    const { remote, options, closed } = this.#parts;
+    const until = intent.since + options.hardTimeoutMs;
+    const fenced = new FencedWrite(remote, key, until, this.#own.observer(key, intent, sentText ?? intent.text));
+    fenced.isFollowed = pending.place.isFollowed;
+    fenced.isSuperseded = () => Boolean(pending.isSuperseded);
+    if (!timing || !scripted) return this.#turns.take(key, kind, () => finish(fenced));
+    const timed = (pending.timed = new TimedWrite(key, fenced, scripted, timing));
+    const goesOn = () => !closed.aborted && performance.now() < until;
+    // A kind of its own, because a request that has left shares no other's outcome.
+    return this.#turns.take(key, timed, async () => finish(fenced, await timed.outcome(timing.log, intent.index, goesOn)));
   }
 
   /** @param {string} key */
@@ -137,108 +257,33 @@ export class Writer {
 
   /**
    * Starts a write. Reads from now on give its value or something newer, also if it isn't known whether it took place.
-   * @template T @param {string} key @param {{ text: string | null, ttlMs: number }} value @param {() => Promise<T>} send
+   * @template T @param {string} key @param {{ text: string | null, ttlMs: number }} value @param {(pending: Pending) => Promise<T>} send
    * @param {(result: T) => "now" | "later" | undefined} outcomeOf
    */
   #track(key, { text, ttlMs }, send, outcomeOf) {
     const { values, written } = this.#parts;
-    const start = this.#startOf(key);
+    const { log, index, at } = this.#startOf(key);
+    const pending = /** @type {Pending} */ ({ log, index, at, text, place: this.#successors.begin(key) });
     written(key);
-    const writing = send();
+    const writing = send(pending);
     const end = (/** @type {"now" | "later" | undefined} */ outcome) => {
+      pending.place.end();
       written(key);
       if (this.pending.get(key) !== pending) return outcome;
       this.pending.delete(key);
-      if (outcome === "now" && text !== null) values.stored(key, text, ttlMs, start);
+      if (outcome === "now" && text !== null && !pending.place.isFollowed()) values.stored(key, text, ttlMs, pending);
       return outcome;
     };
-    /** @type {Pending} */
-    const pending = { ...start, text, outcome: writing.then((result) => end(outcomeOf(result)), () => end(undefined)) };
+    pending.outcome = writing.then((result) => end(outcomeOf(result)), () => end(undefined));
     this.pending.set(key, pending);
     return writing;
   }
 
-  /** The time for a deadline. A request that waits for a connection would miss it. @param {import("./l1.js").Log | undefined} log */
-  #timeAt(log) {
-    const isUsable = log && log.verifiedAt > -Infinity && this.#parts.remote.client.status === "ready";
-    return isUsable ? this.#clocks.earliest(log, performance.now()) : undefined;
-  }
-
-  /** The requests of a first attempt, which takes one round trip if the shard's clock is known. @param {string} key @param {Intent} intent */
-  #timed(key, intent) {
-    const fenced = this.#fenced(key, intent);
-    const { log } = intent;
-    if (!log) return fenced;
-    this.#clocks.refresh(log, key, performance.now());
-    const time = this.#timeAt(log);
-    if (time !== undefined) fenced.timing = { time, unchanged: () => this.#isUnchanged(key, intent, log, fenced) };
-    return fenced;
-  }
-
   /**
-   * Whether the log shows that no request of an intent has landed. It asks by a write, which is ordered behind one that a leader has taken
-   * and not yet committed.
-   * @param {string} key @param {Intent} intent @param {import("./l1.js").Log} log @param {FencedWrite} fenced
+   * If a write fails the key is written later: with a text, or without one it is removed.
+   * @param {string} key @param {Write} write @param {Place} place @param {(intent: Intent) => Promise<void>} send @returns {Promise<Sent>}
    */
-  async #isUnchanged(key, intent, log, fenced) {
-    const { options, recovery, closed } = this.#parts;
-    await fenced.awaitEarlier();
-    const now = performance.now();
-    const goesOn = () => !closed.aborted && performance.now() < intent.since + options.hardTimeoutMs;
-    while (log.verifiedAt < now && goesOn()) await sleep(POLL_MS);
-    if (log.verifiedAt < now || log.newestChange(key, slotOf(key)) > intent.index) return false;
-    recovery.answered(intent, intent.text);
-    return true;
-  }
-
-  /** @param {string} key @param {Intent} intent @param {string | null} text What is written. */
-  #fenced(key, intent, text = intent.text) {
-    const { remote, options } = this.#parts;
-    const since = intent.isWaiting ? performance.now() : intent.since;
-    return new FencedWrite(remote, key, since + options.hardTimeoutMs, this.#own.observer(key, intent, text));
-  }
-
-  /** @param {string} key @param {{ text: string | null, ttlMs: number, stamp: Stamp }} later */
-  #writeNewest(key, later) {
-    const { remote } = this.#parts;
-    const newest = /** @type {Newest} */ (this.#parts.newest);
-    const send = async (/** @type {Intent} */ intent) => {
-      const fenced = this.#timed(key, intent);
-      if (!newest.knowsClock || remote.client.status !== "ready") await newest.readClock(fenced, key);
-      const outcome = await newest.write(fenced, key, later.stamp, { ...later, version: "any" });
-      if (later.text === null) remote.send(key, (client) => client.del(nameOf(remote.leaseOf(key)))).catch(() => {}); // or it expires
-      return outcome;
-    };
-    return this.#write(key, "replace", send, later);
-  }
-
-  /**
-   * Sends a write in its turn. If that fails the key is written later: with a text, or without one it is removed.
-   * @param {string} key @param {"replace" | "keep"} kind @param {(intent: Intent) => Promise<unknown>} send
-   * @param {{ text: string | null, ttlMs: number, stamp?: Stamp }} later
-   * @param {() => boolean} isWritten If not, the intent stays to hide older values, and the caller must write the key again.
-   * @returns {Promise<"now" | "later">}
-   */
-  #write(key, kind, send, later = REMOVAL, isWritten = () => true) {
-    const { order, follower } = this.#parts;
-    let hasText = kind === "replace";
-    const sendInTurn = async (/** @type {Intent} */ intent) => {
-      if ((await this.#turns.take(key, kind, () => send(intent))) === "older") hasText = false;
-      return isWritten();
-    };
-    return order.write(key, () => {
-      const leavesAtOnce = !this.#turns.isTaken(key) && (kind === "keep" || this.#timeAt(follower.logAt(key)) !== undefined);
-      const attempt = () => this.#attempt(key, later, sendInTurn);
-      const writing = this.#track(key, later, attempt, (sent) => (hasText || sent === "later" ? sent : undefined));
-      return leavesAtOnce ? writing : order.holdLane(key, writing);
-    });
-  }
-
-  /**
-   * @param {string} key @param {{ text: string | null, ttlMs: number, stamp?: Stamp }} later
-   * @param {(intent: Intent) => Promise<boolean>} send Says whether the intent is done. @returns {Promise<"now" | "later">}
-   */
-  async #attempt(key, { text, ttlMs, stamp }, send) {
+  async #attempt(key, { later: { text, ttlMs, stamp }, isWritten = () => true }, place, send) {
     const { remote, follower, recovery, options, closing } = this.#parts;
     const [now, slot] = [performance.now(), slotOf(key)];
     const log = follower.logAt(key, slot);
@@ -248,122 +293,36 @@ export class Writer {
     try {
       if (intent.sent.isLate || (log && !closing.aborted && !log.breaker.admits(now))) throw new Error("the cluster doesn't answer");
       intent.sent.count++;
-      if (await send(intent).finally(() => intent.sent.count--)) recovery.end(key, intent);
+      await send(intent).finally(() => intent.sent.count--);
+      if (isWritten()) recovery.end(key, intent);
       return "now";
     } catch (error) {
+      const leftMs = Math.max(now + options.hardTimeoutMs - performance.now(), 0);
+      // A request with an unknown outcome may have landed after its successor, on a connection that was given up.
+      if (error instanceof UnsentError && place.isFollowed() && (await within("the cluster", place.isReplaced(), leftMs).catch(() => false))) {
+        recovery.end(key, intent);
+        return "now";
+      }
       const hasEnded = closing.aborted || remote.client.status === "end"; // there is no later
       const isFinal = isRefused(error) || hasEnded;
       if (isFinal) recovery.refuse(key, intent);
       const isLater = !isFinal && recovery.wait(key, intent);
-      this.#replay();
+      this.#replay.start();
       if (isLater) return "later";
       throw error;
     }
   }
 
-  /** A deferred write must not undo a later command of the same client. @param {import("./client_commands.js").ClientCommand} command */
-  #watch = (command) => {
+  /** The client's own command, or another cache's write, has entered the connection. @param {Change} change @param {string} key */
+  #yieldTo({ replaced, isRemoval }, key) {
     const { recovery, written } = this.#parts;
-    for (const key of command.keys) {
-      const intent = recovery.deferred(key);
-      if (!intent) continue;
-      command.hasReplaced().then((hasReplaced) => {
-        if (!hasReplaced || !recovery.holds(key, intent)) return;
-        recovery.end(key, intent, "overtaken");
-        written(key);
-      });
-    }
-  };
-
-  /** Writes what is left, until nothing is. */
-  async #replay() {
-    const { recovery, order, closing, closed, report } = this.#parts;
-    if (this.#isReplaying) return;
-    this.#isReplaying = true;
-    order.watchers.add(this.#watch);
-    while (recovery.size && !closed.aborted) {
-      await sleep(closing.aborted ? CLOSING_LOOKS_MS : LOOKS_MS);
-      const due = recovery.due(performance.now(), closing.aborted ? CLOSING_AT_ONCE : AT_ONCE);
-      const settling = due.map(([key, intent]) => this.#settle(key, intent).catch((error) => {
-        if (!isRefused(error)) return; // it is tried again
-        recovery.end(key, intent, "dropped");
-        report(error, "a deferred write was given up");
-      }));
-      await Promise.all(settling);
-    }
-    recovery.giveUpAll("the cache was closed");
-    order.watchers.delete(this.#watch);
-    this.#isReplaying = false;
-  }
-
-  /** @param {string} key @param {Intent} intent */
-  async #settle(key, intent) {
-    const { remote, follower, recovery, values, closing, written } = this.#parts;
-    const now = performance.now();
-    if (!closing.aborted && !remote.breakerOf(key).admits(now)) return;
-    // What arrives after the version was read would be an own write that explains a change which the log has not told of yet.
-    const isInFlight = intent.sent.count > 0;
-    const fenced = this.#fenced(key, intent);
-    const { history, index, replies } = await fenced.read((client) => readAt(client, slotOf(key), ["call", "version", nameOf(key)]));
-    const [[version], log] = [replies, follower.logOf(history, key)];
-    let verdict = intent.stamp ? recovery.judgeChanges(intent, log, index) : recovery.judge(intent, log, index, now);
-    if (intent.text !== null && now < intent.until && this.#own.isUnchanged(key, version)) verdict = "write";
-    if (isInFlight || verdict === "wait") return;
-    /** @type {How | undefined} */
-    let how;
-    if (verdict === "yield") {
-      const there = await fenced.inspect().catch((error) => (isRefused(error) ? { text: null, version } : Promise.reject(error)));
-      if (there.text !== null && there.version !== version) return;
-      if (this.#own.unanswered(key)(there.text)) verdict = "write";
-      else if (!intent.stamp && there.text === intent.text && recovery.mayHaveArrived(intent)) how = "overtaken";
-    }
-    // Meanwhile something newer may have been written.
-    if (!recovery.holds(key, intent)) return;
-    how ??= await (intent.stamp ? this.#carryOutNewest(key, intent, { verdict, version }) : this.#carryOut(key, intent, { verdict, version }));
-    if (!how) return; // changed after all: the log will say so
-    recovery.end(key, intent, how);
     written(key);
-    if (intent.text !== null) values.doubt(key);
-  }
-
-  /** @typedef {{ verdict: "delete" | "write" | "yield", version: string }} Decided */
-
-  /**
-   * Does what was decided, and says what has become of the intent; undefined: nothing, since the key has another version by now.
-   * @param {string} key @param {Intent} intent @param {Decided} decided @returns {Promise<How | undefined>}
-   */
-  async #carryOut(key, intent, { verdict, version }) {
-    const { text, until } = intent;
-    /** @type {How} */
-    let how = text === null ? "recovered" : "overtaken";
-    if (verdict === "write") {
-      const outcome = await this.#fenced(key, intent).setVersion(version, text ?? "", timeLeft(until)).catch((error) => {
-        if (!isRefused(error)) throw error;
-        this.#parts.report(error, "a deferred write was refused, so its key is removed");
-      });
-      if (outcome) return outcome.isWritten ? "recovered" : undefined;
-      how = "dropped"; // what is there is older, and would stay
-    }
-    return (await this.#fenced(key, intent, null).deleteVersion(version)) ? how : undefined;
-  }
-
-  /** The same where the script decides. @param {string} key @param {Intent} intent @param {Decided} decided @returns {Promise<How | undefined>} */
-  async #carryOutNewest(key, intent, decided) {
-    const [newest, stamp] = /** @type {[Newest, Stamp]} */ ([this.#parts.newest, intent.stamp]);
-    const text = performance.now() < intent.until ? intent.text : null;
-    const write = { text, ttlMs: timeLeft(intent.until), version: decided.verdict === "write" ? decided.version : "none" };
-    const fenced = this.#fenced(key, intent, text);
-    try {
-      await newest.readClock(fenced, key);
-      const outcome = await newest.write(fenced, key, stamp, write);
-      return outcome === "written" || (outcome === "removed" && intent.text === null) ? "recovered" : "overtaken";
-    } catch (error) {
-      if (!isRefused(error)) throw error;
-      this.#parts.report(error, "a deferred write was refused, so its key is removed");
-      return (await this.#carryOut(key, intent, { ...decided, verdict: "delete" })) && "dropped";
-    }
+    this.#successors.follow(key, replaced);
+    // The replay would remove the new value, since the log does not say whose it is.
+    const intent = isRemoval ? undefined : recovery.of(key);
+    if (!intent) return;
+    replaced?.().then((isReplaced) => {
+      if (isReplaced && intent.isWaiting && recovery.holds(key, intent)) recovery.end(key, intent, "overtaken");
+    });
   }
 }
-
-/** @param {number} until */
-const timeLeft = (until) => Math.max(Math.ceil(until - performance.now()), 1);

@@ -29,33 +29,30 @@ const WAYS = {
 async function play(cache, client, name, seed) {
   const random = (below) => (seed = (seed * 48_271) % 2_147_483_647) % below;
   const model = new Map();
-  /** The cache knows of the client's writes only from the log, so its reads are judged only after its own. */
-  const own = new Set();
   const writes = [];
   const reads = [];
   const expected = [];
   const parse = (text) => JSON.parse(text) ?? undefined;
   for (let step = 0; step < 120; step++) {
     const key = `${name}:${random(3)}`;
-    const write = (by, writing, value) => {
+    const write = (writing, value) => {
       writes.push(writing);
       model.set(key, value);
-      own[by === cache ? "add" : "delete"](key);
     };
     const read = (reading) => {
       reads.push(reading.then((value) => [step, value]));
       expected.push([step, model.get(key)]);
     };
     [
-      () => write(cache, cache.set(key, step), step),
-      () => write(cache, cache.setMany([[key, step]]), step),
-      () => write(cache, cache.delete(key), undefined),
-      () => write(client, client.set(key, step), step),
-      () => write(client, client.del(key), undefined),
+      () => write(cache.set(key, step), step),
+      () => write(cache.setMany([[key, step]]), step),
+      () => write(cache.delete(key), undefined),
+      () => write(client.set(key, step), step),
+      () => write(client.del(key), undefined),
       () => read(client.get(key).then(parse)),
-      () => own.has(key) && read(cache.get(key)),
+      () => read(cache.get(key)),
       () => read(client.pipeline().exists(key).get(key).exec().then((replies) => parse(replies[1][1]))),
-      () => write(client, client.multi().incr(key).exec(), (model.get(key) ?? 0) + 1),
+      () => write(client.multi().incr(key).exec(), (model.get(key) ?? 0) + 1),
     ][random(client.options.enableAutoPipelining ? 7 : 9)](); // ioredis lets the last two overtake automatic pipelines
   }
   await Promise.all(writes);
@@ -92,11 +89,14 @@ test("a command that does not name the key comes after the write too", async (t)
 });
 
 test("a hit comes after a write that is under way", async (t) => {
-  const cache = cacheOver(t, clientAt(t, node.port));
+  const client = clientAt(t, node.port);
+  const cache = cacheOver(t, client);
   await cache.set("hit", 1);
   await become(cache, "hit", 1);
   const replies = await Promise.all([cache.set("hit", 2), cache.get("hit"), cache.delete("hit"), cache.get("hit"), cache.set("hit", 3)]);
   assert.deepEqual(replies, ["now", 2, "now", undefined, "now"]);
+  await become(cache, "hit", 3);
+  assert.deepEqual(await Promise.all([client.del("hit"), cache.get("hit")]), [1, undefined]);
 });
 
 test("the last of thousands of keys in one call keeps its place", async (t) => {
@@ -117,19 +117,35 @@ test("once the shard's clock is known, a write lands without any reply", async (
   await cache.set("removed", 1);
   const absent = await direct.call("version", "absent");
   client.stream.pause();
-  const writes = [cache.set("written", 1), cache.delete("absent"), cache.delete("removed")];
+  const writes = [cache.set("written", 0), client.ttl("written").then(() => "now"), cache.set("written", 1), cache.delete("absent"), cache.delete("removed")];
   await eventually(async () => (await direct.mget("written", "removed")).join() === "1,", "both have landed", 4_000);
   client.stream.resume();
-  assert.deepEqual(await Promise.all(writes), ["now", "now", "now"]);
+  assert.deepEqual(await Promise.all(writes), Array(5).fill("now"));
   assert.equal(await direct.call("set", "absent", "loaded", "IFVERSION", absent), null, "the removal of an absent key stops loads");
 });
 
-test("a write that misses its deadline behind a blocking command keeps its place", async (t) => {
+test("a write that misses its deadline behind a blocking command lands, unless a later one has", async (t) => {
   const client = clientAt(t, node.port);
   const cache = cacheOver(t, client);
   await become(cache, "clock", undefined);
   await cache.set("slow", 1);
-  assert.deepEqual(await Promise.all([client.blpop("nothing", 1.2), cache.set("slow", 5), client.incr("slow")]), [null, "now", 6]);
+  const blocking = client.blpop("nothing", 1.2);
+  const keys = ["slow", "slow:deleted", "slow:set", "slow:twice", "slow:counted"];
+  const writes = keys.map((key) => cache.set(key, 5));
+  await Promise.all([blocking, client.del(keys[1]), client.set(keys[2], 6), cache.set(keys[3], 7), client.incr(keys[4])]);
+  assert.deepEqual(await Promise.all(writes), ["now", "now", "now", "now", "later"]);
+  await eventually(() => cache.stats().waiting === 0, "nothing is left");
+  assert.deepEqual(await client.mget(keys), ["5", null, "6", "7", null]);
+});
+
+test("neither a write-through nor another cache of the client lands over a later delete", async (t) => {
+  const client = clientAt(t, node.port);
+  const cache = cacheOver(t, client);
+  await become(cache, "clock", undefined);
+  await cache.set("through", 0);
+  await Promise.all([cache.writeThrough("through", 1, async () => {}), cache.delete("through")]);
+  await Promise.all([cacheOver(t, client).set("sibling", 1), cache.delete("sibling")]);
+  assert.equal(await client.exists("through", "sibling"), 0);
 });
 
 test("a deferred write does not undo a later SET of the client", async (t) => {
