@@ -97,6 +97,8 @@ class Case(unittest.TestCase):
     """Gives each test a `key` of its own, and `other`, a plain client of the server at `port`."""
 
     kind = NearCache
+    # A stall of the machine then neither ends hits nor fails a call.
+    is_patient = True
 
     def server_port(self):
         return int(os.environ.get("NEAR_CACHE_PORT") or shared_cluster().standalone_port(1))
@@ -116,6 +118,8 @@ class Case(unittest.TestCase):
         return self.entered(redis.Redis("127.0.0.1", port, protocol=2, socket_timeout=PATIENCE))
 
     def cache(self, addresses=None, **options):
+        if self.is_patient:
+            options = {"max_staleness": 2 * PATIENCE, "timeout": PATIENCE} | options
         cache = self.kind(addresses or url(self.port), **options)
         self.addCleanup(cache.close)
         return cache

@@ -11,6 +11,8 @@ from fixtures import IS_LONG, Blocking, Case, eventually, shared_cluster, urls
 
 
 class Failover(Case):
+    is_patient = False
+
     def fill(self, cluster):
         self.values = {f"{self.key}:{number}": number for number in range(30)}
         self.writer = self.client(cluster.standalone_port(3))
@@ -75,7 +77,7 @@ class Failover(Case):
         cluster = self.entered(SlotcastCluster(plain=True))
         self.fill(cluster)
         for count, *force in ((1,), (3, "FORCE")):
-            cluster.ask(1, "CLUSTER", "ARRANGE", "SHARDS", count, *force)
+            cluster.ask(cluster.only_leader() or 1, "CLUSTER", "ARRANGE", "SHARDS", count, *force)
             eventually(f"{count} shards", lambda count=count: len(cluster.ask(1, "CLUSTER", "SHARDS")) == count)
             cluster.wait_serving()
             self.check_changes_arrive()

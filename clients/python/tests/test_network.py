@@ -46,7 +46,7 @@ class Threads(Case):
         self.assertEqual(cache.get(changed), 2)
 
     def test_a_delete_that_is_heard_after_the_ttl_is_no_expiry(self):
-        cache = self.cache(self.balancer.url, stale_for=60)
+        cache = self.cache(self.balancer.url, stale_for=60, max_staleness=2)
         cache.set(self.key, 1, ttl=0.8)
         self.balancer.holds_pushes = True
         self.other.delete(self.key)

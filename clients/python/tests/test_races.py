@@ -55,6 +55,11 @@ class Races(unittest.TestCase):
         self.confirm(age_ms=60_000)
         self.assertIsNotNone(self.cache.peek("k"))
 
+    def test_a_request_that_has_queued_past_its_deadline_is_sent_once(self):
+        steps = Requests(self.cache._nodes, clock() - 1, 1, may_retry=True).send([("PING",)])
+        self.assertEqual(next(steps).seconds, 1)
+        self.assertRaises(UnavailableError, steps.throw, UnavailableError())
+
     def test_a_gap_or_a_node_that_knows_no_shards_is_left_at_no_cost(self):
         self.confirm()
         self.assertTrue(self.is_kept())

@@ -20,15 +20,15 @@ from ._steps import Send, Signal, clock
 from ._stream import Stream
 
 HEARTBEAT = 0.1
-# The follower leaves a node that sends nothing, or does not confirm some shard, for so many seconds.
-MAX_SILENCE = 1.0
-MAX_UNCONFIRMED = 1.5
+# A healthy stream's confirmations are up to so many seconds old.
+USUAL_LAG = 0.5
 RECONNECT_PAUSE = 0.05
 MAX_RECONNECT_PAUSE = 0.5
 # A node that has just started may have a shorter log than the others, so these many offers to flush are declined.
 MAX_DECLINED_FLUSHES = 2
 
 REPORT_INTERVAL = 0.1
+REPORT_TIMEOUT = 1.0
 # Keys in one report. A cluster whose keys change faster also evicts faster, and is told more.
 MIN_REPORT = 100
 MAX_REPORT = 2000
@@ -56,7 +56,7 @@ class Follower(threading.Thread):
         failing_since = clock()
         while not self._stopping.wait(min(self._failures * RECONNECT_PAUSE, MAX_RECONNECT_PAUSE)):
             route = self._nodes.route
-            connection = self._nodes.connection(route, MAX_SILENCE, protocol=3)
+            connection = self._nodes.connection(route, self._options.max_silence, protocol=3)
             try:
                 self._follow(connection)
             except Exception as error:  # noqa: BLE001 - a credential provider may raise anything, and the thread must go on
@@ -124,12 +124,13 @@ class Follower(threading.Thread):
                     connection.send_command("INVALIDATIONS", "ACK", *self._stream.positions())
 
     def _check_node(self, subscribed: float, now: float) -> None:
-        are_confirmed = [now - log.confirmed < MAX_UNCONFIRMED for log in self._stream.logs.values()]
+        limit = self._options.max_silence + USUAL_LAG
+        are_confirmed = [now - log.confirmed < limit for log in self._stream.logs.values()]
         if any(are_confirmed):
             self._failures = 0
             self.is_cluster_down = False
             self.has_tried.set()
-        if now - subscribed > MAX_UNCONFIRMED and not (are_confirmed and all(are_confirmed)):
+        if now - subscribed > limit and not (are_confirmed and all(are_confirmed)):
             raise UnavailableError("the node does not confirm every shard")
 
 
@@ -152,14 +153,14 @@ def lasting_reason(error: Exception) -> str | None:
 
 def report_hits(nodes: Nodes, memory: Memory, stop: threading.Event) -> None:
     """Without reports, a full cluster would first evict the keys that are read most, because their reads never reach it."""
-    pool = Pool(nodes, MAX_SILENCE)
+    pool = Pool(nodes, REPORT_TIMEOUT)
     heard = 0
     while not stop.wait(REPORT_INTERVAL):
         changes = memory.stats.invalidations - heard
         heard += changes
         if keys := memory.take_hits(min(MIN_REPORT + 2 * changes, MAX_REPORT)):
             with suppress(UnavailableError):
-                [reply] = pool.send(Send(nodes.route, [("TOUCH", *keys)], MAX_SILENCE))
+                [reply] = pool.send(Send(nodes.route, [("TOUCH", *keys)], REPORT_TIMEOUT))
                 if isinstance(reply, NoPermissionError):
                     stop.wait(FORBIDDEN_REPORT_PAUSE)
     pool.close()

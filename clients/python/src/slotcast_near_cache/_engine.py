@@ -7,7 +7,7 @@ from typing import Any
 
 from redis.crc import key_slot
 
-from ._background import MAX_SILENCE, Follower, report_hits
+from ._background import Follower, report_hits
 from ._codecs import decode, encode
 from ._errors import ClosedError, ConfigurationError, NearCacheError, UnavailableError, UncertainError
 from ._fence import Write, write_all
@@ -20,17 +20,16 @@ from ._steps import Command, Signal, Steps, Wait, clock
 from ._stream import Stream, groups
 from ._turns import Turn, Turns
 
-# A silent node gets this share of `timeout`, so that there is time to try others.
-PATIENCE_SHARE = 0.2
-MIN_PATIENCE = 0.25
 # The server counts whole milliseconds, and an entry must not outlive its key.
 TTL_MARGIN_MS = 2
+# A thread that waits for a silent node is left to end by itself after so many seconds.
+MAX_JOIN = 1.5
 
 
 class Engine:
     def __init__(self, nodes: Nodes, options: Options) -> None:
         self.options = options
-        self.patience = max(options.timeout * PATIENCE_SHARE, MIN_PATIENCE)
+        self.patience = options.patience
         self.memory = Memory(options)
         self.stream = Stream(self.memory)
         self.stop = threading.Event()
@@ -106,7 +105,7 @@ class Engine:
     def join_threads(self) -> None:
         for thread in (self.follower, self._reporter):
             if thread.is_alive():
-                thread.join(2 * MAX_SILENCE)
+                thread.join(MAX_JOIN)
 
     @contextmanager
     def operation(self) -> Iterator[None]:

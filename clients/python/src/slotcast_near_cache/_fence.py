@@ -17,7 +17,7 @@ from ._stream import groups
 
 # A key that changes so often during one call is contended: its writer might lose every time, and is fenced by a deadline instead.
 MAX_CONFLICTS = 5
-# That deadline is two round trips and these many seconds away.
+# That deadline is two round trips and these many seconds away, which double each time that it is missed.
 GRACE = 0.05
 BEFORE_DEADLINE = """
 local time = redis.call('time')
@@ -90,10 +90,10 @@ def write_versions(requests: Requests, writes: list[Write], versions: list[bytes
 
 
 def write_contended(requests: Requests, write: Write) -> Steps[None]:
-    while True:
+    for attempt in range(MAX_CONFLICTS):
         asked = clock()
         [time] = yield from requests.send([("EVAL", BEFORE_DEADLINE, 1, write.key, 0)])
-        grace = 2 * (clock() - asked) + GRACE
+        grace = 2 * (clock() - asked) + GRACE * 2**attempt
         over = clock() + grace
         command = write.plain()
         # A user who may not run the script writes without a fence, as in the other near caches.
@@ -108,3 +108,4 @@ def write_contended(requests: Requests, write: Write) -> Steps[None]:
         if not isinstance(checked(reply, write.key), list):
             write.has_removed |= reply == 1
             return
+    raise UnavailableError("the key keeps changing, and each request came after its deadline")

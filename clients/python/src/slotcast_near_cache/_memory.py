@@ -19,8 +19,6 @@ from ._results import Stats
 NEVER = -math.inf
 # Roughly what an entry takes beside its key and value.
 ENTRY_BYTES = 400
-# A stream that lags by more seconds may merge a delete with an expiry, or report one from before it.
-MAX_EXPIRY_LAG = 0.7
 
 
 @dataclass(slots=True, eq=False)
@@ -147,7 +145,7 @@ class Memory:
             is_expiry = False
             if last and not last.includes(log, index):
                 # The log gives no reasons: the first change after the TTL is taken for the server's removal of the key.
-                is_expiry = last.expires <= now <= log.confirmed + MAX_EXPIRY_LAG and not last.has_heard_expiry
+                is_expiry = last.expires <= now <= log.confirmed + self._options.max_expiry_lag and not last.has_heard_expiry
                 last.has_heard_expiry = True
                 if not is_expiry:
                     self._remove(key)

@@ -7,6 +7,9 @@ from ._codecs import Codec
 
 FOREVER = math.inf
 MIN_STALENESS = 0.1
+MIN_PATIENCE = 0.25
+MIN_SILENCE = 1.0
+MIN_EXPIRY_LAG = 0.7
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -32,6 +35,21 @@ class Options:
                 raise ValueError(f"{name} must be finite")
         if not self.max_staleness >= MIN_STALENESS:
             raise ValueError(f"max_staleness must be at least {MIN_STALENESS} seconds")
+
+    @property
+    def patience(self) -> float:
+        """How long a request waits for a silent node. That leaves time to try others."""
+        return max(self.timeout / 5, MIN_PATIENCE)
+
+    @property
+    def max_silence(self) -> float:
+        """The same for the stream, which should have moved before the entries lose their confirmation."""
+        return max(min(self.patience, self.max_staleness / 2), MIN_SILENCE)
+
+    @property
+    def max_expiry_lag(self) -> float:
+        """A stream that lags by more may merge a delete with an expiry, or report one from before it."""
+        return max(self.max_staleness / 3, MIN_EXPIRY_LAG)
 
     def ttl_or(self, ttl: float | None) -> float:
         return self.ttl if ttl is None else check_positive("ttl", ttl)

@@ -28,23 +28,22 @@ class Requests:
     sent: float = 0
 
     def send(self, commands: Sequence[Command]) -> Steps[list[Any]]:
-        """For commands that may be executed twice."""
-        began = now = clock()
+        """For commands that may be executed twice. The deadline limits only repeats, so a burst of calls does not fail by queueing."""
+        began = clock()
+        seconds = self.patience
         pause = RETRY_PAUSE
-        cause = None
         self.has_lost_replies = False
-        while now < self.deadline:
+        while True:
             try:
-                return (yield from self.send_once(commands, min(max(self.patience, now - began), self.deadline - now)))
+                return (yield from self.send_once(commands, seconds))
             except UnavailableError as error:
                 self.has_lost_replies |= isinstance(error, UncertainError)
-                cause = error
-            if not self.may_retry:
-                break
-            yield Wait(min(pause, self.deadline - clock()))
+                now = clock()
+                seconds = min(max(self.patience, now - began), self.deadline - now - pause)
+                if seconds <= 0 or not self.may_retry:
+                    raise UnavailableError(f"the cluster has not answered in time ({error})") from error
+            yield Wait(pause)
             pause = min(2 * pause, MAX_RETRY_PAUSE)
-            now = clock()
-        raise UnavailableError(f"the cluster has not answered in time ({cause or 'earlier requests took all of it'})") from cause
 
     def send_once(self, commands: Sequence[Command], seconds: float) -> Steps[list[Any]]:
         route = self.nodes.route
