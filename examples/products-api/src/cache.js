@@ -34,7 +34,7 @@ function plain(client) {
 /** The three things the service does with its cache. A cache that fails is a slow day, not an outage: reads say null. */
 export function openCache(where = process.env.CACHE ?? "cluster:127.0.0.1:7001") {
   const client = where === "none" ? null : connect(where);
-  const values = client && (where.startsWith("near:") ? new NearCache(client, { ttlMs: TTL_MS }) : plain(client));
+  const values = client && (where.startsWith("near:") ? new NearCache(client, { ttlMs: TTL_MS, decodeLoaded: true }) : plain(client));
   return {
     /** The remembered value, or null. */
     async recall(key) {
