@@ -292,7 +292,7 @@ export class NearCache extends EventEmitter {
     const saving = this.#startup?.close();
     // Keyv calls its store some ticks after the application has called it.
     if (this.#ofScopes) this.#drain.add(nextTurn().then(() => this.#ofScopes?.tokens.finish()));
-    await this.#drain.close(() => {
+    await this.#drain.close(this.#options.hardTimeoutMs, () => {
       this.#closed.abort();
       if (this.#drain.left > this.#recovery.size) this.#report("the cache was closed before all its writes were answered");
       this.#recovery.giveUpAll("the cache was closed");

@@ -8,6 +8,8 @@ import { setImmediate as nextTurn, setTimeout as sleep } from "node:timers/promi
 
 /** Work is given up when it has not become less for so long: the time that ioredis gives a socket to close. */
 const MAX_STALL_MS = 2_000;
+/** A closing cache whose client is connected gives its writes their usual timeout, up to this. */
+const MAX_CLOSING_STALL_MS = 10_000;
 const LOOK_MS = 5;
 
 /** Of each client, those of its caches. @type {WeakMap<object, Set<Drain>>} */
@@ -29,6 +31,7 @@ export class Drain {
   #siblings;
   #countDeferred;
   #accepted = 0;
+  #closingStallMs = 0;
   #isCutShort = false;
   isClosing = false;
   /** Calls may reach the cache some ticks after the application has made them, as Keyv's do. */
@@ -47,6 +50,10 @@ export class Drain {
     return this.#isCutShort || this.#client.status === "end" ? 0 : this.#accepted + this.#countDeferred();
   }
 
+  get stallMs() {
+    return Math.max(this.#client.status === "ready" ? this.#closingStallMs : 0, MAX_STALL_MS);
+  }
+
   /** @param {Promise<unknown>} work */
   add(work) {
     const end = () => this.#accepted--;
@@ -59,8 +66,9 @@ export class Drain {
     this.#isCutShort = this.isClosing;
   }
 
-  /** Calls `end` after the work, and at once if there is none. @param {() => void} end */
-  async close(end) {
+  /** Calls `end` after the work, and at once if there is none. @param {number} timeoutMs @param {() => void} end */
+  async close(timeoutMs, end) {
+    this.#closingStallMs = Math.min(timeoutMs, MAX_CLOSING_STALL_MS);
     this.isClosing = true;
     await after([this], () => {
       this.#siblings.delete(this);
@@ -96,17 +104,16 @@ function wrap(client, order) {
 
 /** @param {Drain[]} drains @param {() => unknown} act */
 function after(drains, act) {
-  const count = () => drains.reduce((sum, drain) => sum + drain.left, 0);
-  return count() ? untilNone(count).then(act) : act();
+  return drains.some((drain) => drain.left) ? Promise.all(drains.map(untilNone)).then(act) : act();
 }
 
-/** Only a new low counts as progress, so an application that goes on writing cannot keep this from ending. @param {() => number} count */
-async function untilNone(count) {
+/** Only a new low counts as progress, so an application that goes on writing cannot keep this from ending. @param {Drain} drain */
+async function untilNone(drain) {
   let lowest = Infinity;
-  let giveUpAt = Infinity;
-  for (let left = count(); left > 0; left = count()) {
-    if (left < lowest) giveUpAt = performance.now() + MAX_STALL_MS;
-    else if (performance.now() >= giveUpAt) return;
+  let lowestAt = 0;
+  for (let left = drain.left; left > 0; left = drain.left) {
+    if (left < lowest) lowestAt = performance.now();
+    else if (performance.now() >= lowestAt + drain.stallMs) return;
     lowest = Math.min(left, lowest);
     await sleep(LOOK_MS);
   }

@@ -84,6 +84,7 @@ export class Follower {
    */
   constructor(client, link, audience, tell, report) {
     this.#link = link;
+    link.connection.on("close", () => this.#noteBreak()).on("-node", (_, address) => this.#noteBreak(address));
     this.#shards = new Shards(client);
     this.#audience = audience;
     this.#tell = tell;
@@ -294,6 +295,13 @@ export class Follower {
     this.#wakeAll();
     this.#tell("dropped", rangesOf(slots));
     this.#resurvey();
+  }
+
+  /** A connection is lost: that to one node, or all. @param {string} [address] */
+  #noteBreak(address) {
+    for (const { log, slot } of this.#cursors.values()) {
+      if (!address || this.#link.addressOf(slot) === address) log.brokenAt = performance.now();
+    }
   }
 
   #wakeAll() {

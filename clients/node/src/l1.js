@@ -21,21 +21,25 @@ import { RecentChanges } from "./recent_changes.js";
 
 /** What surrounds a key and its value in memory, roughly. */
 export const ENTRY_BYTES = 200;
-/** A log that is followed without a break is verified more often than this. */
+/** A log that is followed without a break is verified within this time, or this share of `maxStalenessMs` if that is longer. */
 const UNBROKEN_MS = 400;
+const UNBROKEN_SHARE = 0.2;
 
 /**
  * Whether a value that is gone has lived to its end. A log names no reason, so one that was not followed until then may hide a delete.
- * @param {{ log: Log, until: number }} value @param {number} now
+ * @param {{ log: Log, until: number }} value @param {number} now @param {number} maxStalenessMs
  */
-export const hasExpired = ({ log, until }, now) => now >= until && log.verifiedAt >= until - UNBROKEN_MS;
+export function hasExpired({ log, until }, now, maxStalenessMs) {
+  const slack = log.brokenAt > log.verifiedAt ? 0 : Math.max(UNBROKEN_MS, UNBROKEN_SHARE * maxStalenessMs);
+  return now >= until && log.verifiedAt >= until - slack;
+}
 
 /**
  * Whether a change is the cluster's removal of the expired value, which comes once.
- * @param {{ log: Log, until: number, isRemoved: boolean, retryAt: number }} value @param {number} now
+ * @param {{ log: Log, until: number, isRemoved: boolean, retryAt: number }} value @param {number} now @param {number} maxStalenessMs
  */
-export function takeAsExpiry(value, now) {
-  if (value.isRemoved || !hasExpired(value, now)) return false;
+export function takeAsExpiry(value, now, maxStalenessMs) {
+  if (value.isRemoved || !hasExpired(value, now, maxStalenessMs)) return false;
   value.isRemoved = true;
   value.retryAt = 0; // a write may have removed it, which the next fetch shows
   return true;
@@ -44,6 +48,8 @@ export function takeAsExpiry(value, now) {
 /** What is known of a shard's invalidation log. A `history` is a shard and its lineage; another one is another log. */
 export class Log {
   changes = new RecentChanges();
+  /** When its connection was last seen to be lost. */
+  brokenAt = -Infinity;
   #start;
 
   /**
@@ -171,7 +177,7 @@ export class L1 {
     log.changes.noteKey(key, index);
     const entry = this.#entries.peek(key);
     for (const held of [entry, entry?.last]) {
-      if (held && isOlder(held, log, index) && !takeAsExpiry(held, now)) held.until = -Infinity;
+      if (held && isOlder(held, log, index) && !takeAsExpiry(held, now, this.#maxStalenessMs)) held.until = -Infinity;
     }
   }
 
@@ -206,7 +212,7 @@ export class L1 {
   /** The last value of a key that is gone, however old: a later call may allow any age. @param {string} key @param {number} now */
   #expired(key, now) {
     const last = lastOf(this.#entries.peek(key));
-    return last && last.until > -Infinity && hasExpired(last, now) ? last : undefined;
+    return last && last.until > -Infinity && hasExpired(last, now, this.#maxStalenessMs) ? last : undefined;
   }
 
   /** @param {Entry} entry */

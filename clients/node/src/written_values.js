@@ -75,7 +75,7 @@ export class WrittenValues {
     if (!written || (written.log === log && index <= written.index)) return;
     if (written.log !== log) this.drop(key);
     else if (written.awaitsEcho) written.awaitsEcho = false;
-    else if (takeAsExpiry(written, now)) return;
+    else if (takeAsExpiry(written, now, this.#limits.maxStalenessMs)) return;
     else if (log.verifiedAt < written.storedAt) this.doubt(key);
     else this.drop(key);
   }
@@ -83,7 +83,7 @@ export class WrittenValues {
   /** A read has not found the key. @param {string} key @param {number} now */
   missed(key, now) {
     const written = this.#values.peek(key);
-    if (!written || !hasExpired(written, now)) this.drop(key);
+    if (!written || !hasExpired(written, now, this.#limits.maxStalenessMs)) this.drop(key);
   }
 
   /** @param {string} key */
