@@ -15,6 +15,7 @@ class Balancer:
         # Pushes wait while this is true.
         self.holds_pushes = False
         # Sees each chunk of requests. "trap" puts it into `trapped`, "lose" loses its reply; both then close the connection.
+        # "swallow" is like "trap", but leaves the connection open.
         self.on_request = lambda _: None
         self.trapped = []
         self._links = {}
@@ -57,7 +58,10 @@ class Balancer:
                     verdict = self.on_request(chunk)
                     if verdict == "trap":
                         return self.trapped.append(chunk)
-                    to_node.write(chunk)
+                    if verdict == "swallow":
+                        self.trapped.append(chunk)
+                    else:
+                        to_node.write(chunk)
 
         async def replies():
             with contextlib.closing(to_client):

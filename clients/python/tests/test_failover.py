@@ -72,6 +72,12 @@ class Failover(Case):
         self.wait_all_near(self.values)
         self.check_changes_arrive()
 
+    def test_nodes_without_a_replica_serve_hits_and_changes(self):
+        cluster = self.entered(SlotcastCluster("--cluster-copies 1", plain=True))
+        eventually("each shard has one replica", lambda: [len(row[2:]) for row in cluster.ask(1, "CLUSTER", "SLOTS")] == [1] * 3)
+        self.fill(cluster)
+        self.check_changes_arrive()
+
     @unittest.skipUnless(IS_LONG, "--long")
     def test_shards_merge_and_divide(self):
         cluster = self.entered(SlotcastCluster(plain=True))

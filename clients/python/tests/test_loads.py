@@ -1,6 +1,7 @@
 """Loaders, and the stale values that stand in for them."""
 
 import time
+from concurrent.futures import wait
 
 from fixtures import Blocking, Case, eventually
 
@@ -53,9 +54,25 @@ class Threads(Case):
             gate, result = self.start_load(cache, 1)
             writer.delete(self.key)
             self.wait_heard(cache, self.key)
-            self.assertEqual(cache.get_or_load(self.key, lambda: 2), 2)
+            later = self.threads.submit(cache.get_or_load, self.key, lambda: 2)
+            self.wait_heard(cache, self.key)
             gate.opened.set()
-            self.assertEqual((result.result(), cache.get(self.key)), (1, 2))
+            self.assertEqual((result.result(), later.result(), cache.get(self.key)), (1, 2, 2))
+
+    def test_a_load_is_not_joined_once_a_newer_value_was_read(self):
+        cache = self.cache(prefixes=["unrelated"])
+        gate, _ = self.start_load(cache, 1)
+        self.other.set(self.key, 2)
+        self.assertEqual(cache.get(self.key), 2)
+        later = self.threads.submit(cache.get_or_load, self.key, broken)
+        wait([later], timeout=1)
+        gate.opened.set()
+        self.assertEqual(later.result(), 2)
+
+    def test_a_loader_may_load_its_own_key(self):
+        cache = self.cache(load_timeout=5)
+        self.assertEqual(cache.get_or_load(self.key, lambda: cache.get_or_load(self.key, lambda: 1) + 1), 2)
+        self.assertEqual(cache.get(self.key), 2)
 
     def test_a_loader_that_hangs_holds_others_up_for_load_timeout(self):
         cache = self.cache(load_timeout=0.2)

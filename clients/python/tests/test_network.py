@@ -55,6 +55,13 @@ class Threads(Case):
         self.wait_heard(cache, self.key)
         self.assertRaises(ZeroDivisionError, cache.get_or_load, self.key, lambda: 1 / 0)
 
+    def test_a_silent_node_is_left_whatever_the_socket_timeout(self):
+        cache = self.cache(self.balancer.url, timeout=10, socket_timeout=11)
+        self.other.set(self.key, 1)
+        self.balancer.on_request = lambda chunk: b"\nGET\r" in chunk and not self.balancer.trapped and "swallow"
+        self.assertEqual(cache.get(self.key), 1)
+        self.assertTrue(self.balancer.trapped)
+
     def test_no_write_lands_late(self):
         cache = self.cache(self.balancer.url)
         later_writes = ((lambda: cache.set(self.key, 3), b"3"), (lambda: cache.delete(self.key), None))

@@ -2,7 +2,7 @@
 
 import unittest
 
-from slotcast_near_cache import NearCache, UnavailableError
+from slotcast_near_cache import NearCache, UnavailableError, UncertainError
 from slotcast_near_cache._requests import Requests
 from slotcast_near_cache._steps import clock
 
@@ -13,7 +13,7 @@ class Races(unittest.TestCase):
     """Shard 1 has lineage 7 and stands at index 10. Nothing connects to the address."""
 
     def setUp(self):
-        self.cache = NearCache("127.0.0.1:0", max_staleness=100)
+        self.cache = NearCache("127.0.0.1:0", max_staleness=100, timeout=100)
         self.stream = self.cache._engine.stream
         self.stream.on_subscribed({1: [b"fresh", 7, 10, 0, ALL, b""]}, (b"",))
 
@@ -47,6 +47,23 @@ class Races(unittest.TestCase):
         self.confirm()
         self.assertTrue(self.is_kept())
         self.assertFalse(self.is_kept(lineage=8))
+
+    def test_nor_one_whose_lineage_two_shards_have(self):
+        self.stream.on_subscribed({1: [b"resumed", 7, 10, 0, [0, 0], b""], 2: [b"fresh", 7, 3, 0, [1, 16383], b""]}, (b"",))
+        self.confirm()
+        self.assertFalse(self.is_kept())
+
+    def test_other_commands_go_to_the_next_node_only_if_they_have_not_left(self):
+        engine = self.cache._engine
+        engine.stop.set()
+        engine.follower.start()
+        engine.follower.join()
+        steps = engine.execute([("INCR", "k")], ["k"])
+        next(steps)
+        self.assertEqual(steps.send([b"PONG"])[:2], (0, [("INCR", "k")]))
+        steps.throw(UnavailableError())
+        self.assertEqual(steps.send([b"PONG"])[:2], (1, [("INCR", "k")]))
+        self.assertRaises(UncertainError, steps.throw, UncertainError())
 
     def test_only_a_young_heartbeat_at_the_position_confirms(self):
         self.confirm(age_ms=60_000, transit=60)

@@ -33,6 +33,23 @@ class Tasks(Case):
         self.assertFalse(self.other.exists(self.key))
 
     @with_cache
+    async def test_a_key_that_keeps_changing_has_one_load_at_a_time(self, cache):
+        sources = [asyncio.Future() for _ in range(10)]
+        unused = iter(sources)
+        readers = []
+        for _ in sources:
+            readers.append(asyncio.create_task(cache.get_or_load(self.key, lambda: next(unused))))
+            await cache.delete(self.key)
+        loads_at_once = cache.stats().loads
+        sources[0].set_result(0)
+        while cache.stats().loads < 2:
+            await cache.delete(self.key)
+        await cache.delete(self.key)
+        for number in range(1, 10):
+            sources[number].set_result(number)
+        self.assertEqual((loads_at_once, await asyncio.gather(*readers)), (1, [0] + [1] * 9))
+
+    @with_cache
     async def test_cancelled_writes_are_finished_by_close(self, cache):
         tasks = [asyncio.create_task(cache.set(f"{self.key}{number % 50}", number)) for number in range(100)]
         for task in tasks:
@@ -80,6 +97,22 @@ class Tasks(Case):
             self.assertTrue(asyncio.run(cache.delete(self.key)))
             asyncio.run(cache.close())
             gc.collect()
+
+    def test_a_loop_that_is_closed_with_its_tasks_blocks_no_key(self):
+        async def abandon():
+            cache.get(self.key).close()
+
+        async def go_on():
+            async with cache:
+                await cache.set(self.key, 2)
+
+        cache = AsyncNearCache(url(self.port), timeout=15)
+        loop = asyncio.new_event_loop()
+        loop.set_exception_handler(lambda *_: None)
+        loop.run_until_complete(abandon())
+        loop.close()
+        asyncio.run(go_on())
+        self.assertEqual(self.other.get(self.key), b"2")
 
     @with_cache
     async def test_the_decorator(self, cache):

@@ -98,21 +98,28 @@ class AsyncNearCache(BaseCache):
         super()._start()
         self._pools: dict[asyncio.AbstractEventLoop, AsyncPool] = {}
         # An event loop holds its tasks only weakly.
-        self._tasks: dict[asyncio.Task[Any], Steps[Any]] = {}
+        self._tasks: dict[asyncio.AbstractEventLoop, dict[asyncio.Task[Any], Steps[Any]]] = {}
 
     def _pool(self) -> AsyncPool:
         loop = asyncio.get_running_loop()
-        pool = self._pools.get(loop)
-        if pool is None:
-            pool = AsyncPool(self._nodes)
-            self._pools = {other: kept for other, kept in self._pools.items() if not other.is_closed()} | {loop: pool}
-        return pool
+        if loop not in self._pools:
+            self._pools[loop] = AsyncPool(self._nodes)
+        return self._pools[loop]
+
+    def _forget_closed_loops(self) -> None:
+        """A loop may be closed without cancelling its tasks, which would keep their keys' turns for ever."""
+        for loop in self._tasks.copy():
+            if loop.is_closed():
+                self._pools.pop(loop, None)
+                for steps in self._tasks.pop(loop, {}).values():
+                    steps.close()
 
     def _begin(self, steps: Steps[T]) -> Pending[T]:
         try:
             loop = asyncio.get_running_loop()
         except RuntimeError:
             return self._begin_in_loop(steps)
+        self._forget_closed_loops()
         try:
             first = next(steps)
         except StopIteration as end:
@@ -120,7 +127,7 @@ class AsyncNearCache(BaseCache):
         except Exception as error:  # noqa: BLE001 - raised where it is awaited, like a coroutine's
             return failed(error)
         task = loop.create_task(self._run(steps, first))
-        tasks = self._tasks
+        tasks = self._tasks.setdefault(loop, {})
         tasks[task] = steps
         # A task that is cancelled before it has started must give up its turn too.
         task.add_done_callback(lambda _: tasks.pop(task).close())
@@ -146,15 +153,17 @@ class AsyncNearCache(BaseCache):
         if isinstance(step, Send):
             return await self._pool().send(step)
         if isinstance(step, Call):
-            result = step.loader()
-            return await result if inspect.isawaitable(result) else result
+            with step.enclosing():
+                result = step.loader()
+                return await result if inspect.isawaitable(result) else result
         if step.signal is None:
             return await asyncio.sleep(step.seconds)
         signal = asyncio.wrap_future(step.signal)
         try:
             return await asyncio.wait([signal], timeout=step.seconds)
         finally:
-            signal.cancel()
+            if not signal.get_loop().is_closed():
+                signal.cancel()
 
 
 def mapped(steps: Steps[T], convert: Callable[[T], U]) -> Steps[U]:

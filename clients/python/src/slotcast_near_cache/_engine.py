@@ -79,10 +79,8 @@ class Engine:
             raise TypeError("a command must be a list or tuple of str, bytes and numbers")
         with self.operation(), self.turn(None if keys is None else checked_keys(keys), is_write=True) as turn, self._writing(turn):
             requests = yield from self.begin(turn)
-            # The commands are sent only once, so a request that may be repeated finds a live node first.
-            yield from requests.send([("PING",)])
             try:
-                replies = yield from requests.send_once(commands, max(requests.deadline - clock(), self.patience))
+                replies = yield from requests.send_unrepeatable(commands)
             finally:
                 if keys is None:
                     self.memory.drop_all()
@@ -156,10 +154,14 @@ class Engine:
         """What the turns before this one have found."""
         if entry := self.memory.hit(key, clock(), must_exist):
             return Read(entry.value, "near")
-        entry = self._turns.queues[key].fetched
-        if entry and entry.asked > turn.called and (entry.exists or not must_exist):
+        entry = self.fetched_for(key, turn)
+        if entry and (entry.exists or not must_exist):
             return self.counted(Read(entry.value, "cluster"))
         return None
+
+    def fetched_for(self, key: str, turn: Turn) -> Entry | None:
+        entry = self._turns.queues[key].fetched
+        return entry if entry and entry.asked > turn.called else None
 
     def stale(self, key: str, stale_for: float) -> Read | None:
         entry = self.memory.stale(key, clock(), stale_for)

@@ -1,8 +1,8 @@
-"""Reads with a loader. They share one load per key, whose result is stored only if the key still has the version from before it."""
+"""Reads with a loader. A key has one load at a time, whose result is stored only if the key still has the version from before it."""
 
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, Literal
 
 from ._codecs import decode, encode
 from ._engine import Engine, checked_keys
@@ -11,7 +11,10 @@ from ._fence import Write
 from ._memory import NEVER, Entry, Mark
 from ._requests import checked
 from ._results import Read
-from ._steps import Call, Signal, Steps, Wait, clock
+from ._steps import ENCLOSING_LOADS, Call, Signal, Steps, Wait, clock
+
+# What a reader does with a load: runs it, takes its outcome, or waits for its end and looks again.
+Role = Literal["run", "join", "wait"]
 
 # Before a stale value is served, the stream gets so long to report a delete that preceded the load.
 MAX_CATCH_UP = 0.25
@@ -45,21 +48,29 @@ class Loads:
         ttl = self._options.ttl_or(ttl)
         stale_for = self._options.stale_for_or(stale_for)
         with self._engine.operation():
+            if (load := self._running.get(key)) and load.is_over in ENCLOSING_LOADS.get():
+                # The key's own loader asks, and would wait for itself.
+                data = encode(self._options.codec, (yield Call(loader, load.is_over)))
+                return self._engine.counted(Read(decode(self._options.codec, key, data), "loader"))
+            awaited = None
             while True:
-                found, is_new = yield from self._find(key, stale_for)
+                found = yield from self._find(key, stale_for, awaited)
                 if isinstance(found, Read):
                     return found
-                if is_new:
-                    yield from self._run(found, loader, ttl)
+                load, role = found
+                if role == "run":
+                    yield from self._run(load, loader, ttl)
                 else:
-                    yield Wait(found.began + self._options.load_timeout - clock(), found.is_over)
-                if isinstance(found.outcome, Read):
-                    return self._engine.counted(found.outcome)
-                if found.outcome is not None:
-                    return (yield from self._stale_or_raise(found, found.outcome, stale_for))
+                    yield Wait(load.began + self._options.load_timeout - clock(), load.is_over)
+                if role == "wait" or load.outcome is None:
+                    awaited = load
+                elif isinstance(load.outcome, Read):
+                    return self._engine.counted(load.outcome)
+                else:
+                    return (yield from self._stale_or_raise(load, load.outcome, stale_for))
 
-    def _find(self, key: str, stale_for: float) -> Steps[tuple[Read | Load, bool]]:
-        """The value, or a load and whether it is new. The turn keeps another load from storing between the fetch and this choice."""
+    def _find(self, key: str, stale_for: float, awaited: Load | None) -> Steps[Read | tuple[Load, Role]]:
+        """The turn keeps another load from storing between the fetch and this choice."""
         engine = self._engine
         mark = absence = None
         with engine.turn([key]) as turn:
@@ -67,43 +78,47 @@ class Loads:
                 try:
                     last = self._memory.stale(key, clock(), stale_for)
                     requests = yield from engine.begin(turn, has_fallback=True, is_hurried=last is not None)
-                    if found := engine.known(key, turn, must_exist=True) or self._joinable(key, clock()):
-                        return found, False
-                    mark = self._memory.mark(key, is_for_load=True)
+                    if read := engine.known(key, turn, must_exist=True):
+                        return read
+                    # What has overtaken a load may be a value, so a reader waits only once a fetch has found none.
+                    if (found := self._under_way(key, clock(), awaited)) and (found[1] == "join" or engine.fetched_for(key, turn)):
+                        return found
+                    mark = self._memory.mark(key)
                     entry = (yield from engine.fetch(requests, [key]))[key]
                     if entry.exists:
-                        return engine.counted(Read(entry.value, "cluster")), False
+                        return engine.counted(Read(entry.value, "cluster"))
                     absence = entry
                 except UnavailableError as error:
                     self._warn(f"{key!r} is read without the cluster", error)
                     if last and clock() < last.expires and (stale := engine.stale(key, stale_for)):
-                        return stale, False
+                        return stale
                 with self._memory.lock:
-                    if load := self._joinable(key, clock(), absence):
-                        return load, False
-                    self._running[key] = load = Load(mark or self._memory.mark(key, is_for_load=True), absence, clock())
+                    if found := self._under_way(key, clock(), awaited):
+                        return found
+                    self._running[key] = load = Load(mark or self._memory.mark(key), absence, clock())
                     self._memory.stats.loads += 1
                     mark = None
-                    return load, True
+                    return load, "run"
             finally:
                 if mark:
                     self._memory.unmark(mark)
 
-    def _joinable(self, key: str, now: float, absence: Entry | None = None) -> Load | None:
+    def _under_way(self, key: str, now: float, awaited: Load | None) -> tuple[Load, Role] | None:
         """A load that began before a change of its key may have read the source too early, so joining it is like a hit."""
         with self._memory.lock:
             load = self._running.get(key)
-            if not load or load.mark.is_written or now >= load.began + self._options.load_timeout:
+            if not load or now >= load.began + self._options.load_timeout:
                 return None
-            if absence and load.absence and absence.version == load.absence.version:
-                return load
+            # This one began after the reader's call. So no reader waits for a third load, however often the key changes.
+            if awaited and load is not awaited:
+                return load, "join"
             trusted_until = max(load.began + self._options.max_staleness, load.absence.log.trusted_until if load.absence else NEVER)
-            return load if now < trusted_until and load.mark.is_intact(load.absence) else None
+            return load, "join" if now < trusted_until and load.mark.is_intact(load.absence) else "wait"
 
     def _run(self, load: Load, loader: Callable[[], Any], ttl: float) -> Steps[None]:
         key = load.mark.key
         try:
-            data = encode(self._options.codec, (yield Call(loader)))
+            data = encode(self._options.codec, (yield Call(loader, load.is_over)))
             load.outcome = Read(decode(self._options.codec, key, data), "loader")
             self._memory.drop_expired(key, clock())
             yield from self._store(load, Write(key, data, ttl if data else min(ttl, self._options.absent_ttl)))

@@ -66,7 +66,6 @@ class Mark:
     """Collects the changes of a key during a fetch or a load."""
 
     key: str
-    is_for_load: bool
     is_spoiled: bool = False
     # This cache has written the key, or tried to.
     is_written: bool = False
@@ -113,8 +112,8 @@ class Memory:
         log.confirmed = max(log.confirmed, time)
         log.trusted_until = max(log.trusted_until, time + self._options.max_staleness)
 
-    def mark(self, key: str, *, is_for_load: bool = False) -> Mark:
-        mark = Mark(key, is_for_load)
+    def mark(self, key: str) -> Mark:
+        mark = Mark(key)
         with self.lock:
             self._marks.setdefault(key, []).append(mark)
         return mark
@@ -134,6 +133,9 @@ class Memory:
                 entry.expired = last
                 entry.size = last.size
             entry.is_current = entry.log is not UNHEARD and mark.is_intact(entry)
+            if entry.exists:
+                # The value has overtaken any load under way, even if the stream has not said so yet.
+                self.drop([mark.key])
             if entry.is_current or entry.expired:
                 self._insert(mark.key, entry)
 
@@ -154,8 +156,7 @@ class Memory:
                 if not is_expiry:
                     self._remove(key)
             for mark in self._marks.get(key, ()):
-                if not (is_expiry and mark.is_for_load):
-                    mark.changes[log] = index
+                mark.changes[log] = index
 
     def drop(self, keys: Iterable[str], *, is_own_write: bool = False) -> None:
         with self.lock:

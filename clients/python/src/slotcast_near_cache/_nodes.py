@@ -38,12 +38,13 @@ class Nodes:
         return "{host}:{port}".format_map(self._settings[route % len(self)])
 
     def connection(self, route: int, timeout: float, protocol: int = 2) -> redis.Connection:
-        settings = {"socket_timeout": timeout, "socket_connect_timeout": timeout, **self._settings[route % len(self)]}
+        """The user's socket timeouts are overruled: a longer one would let a frozen node use up a read's whole time."""
+        settings: dict[str, Any] = self._settings[route % len(self)] | {"socket_timeout": timeout, "socket_connect_timeout": timeout}
         kind = redis.SSLConnection if settings.pop("ssl") else redis.Connection
         return kind(**settings, protocol=protocol)
 
     def async_connection(self, route: int) -> redis.asyncio.Connection:
-        settings: dict[str, Any] = {"socket_timeout": None, **self._settings[route % len(self)]}
+        settings: dict[str, Any] = self._settings[route % len(self)] | {"socket_timeout": None, "socket_connect_timeout": None}
         kind = redis.asyncio.SSLConnection if settings.pop("ssl") else redis.asyncio.Connection
         return kind(**settings, protocol=2)
 

@@ -45,6 +45,16 @@ class Requests:
             yield Wait(pause)
             pause = min(2 * pause, MAX_RETRY_PAUSE)
 
+    def send_unrepeatable(self, commands: Sequence[Command]) -> Steps[list[Any]]:
+        """Finds a live node by a request that may be repeated, and looks for another only while the commands have not left."""
+        while True:
+            yield from self.send([("PING",)])
+            try:
+                return (yield from self.send_once(commands, max(self.deadline - clock(), self.patience)))
+            except UnavailableError as error:
+                if isinstance(error, UncertainError) or clock() >= self.deadline:
+                    raise
+
     def send_once(self, commands: Sequence[Command], seconds: float) -> Steps[list[Any]]:
         route = self.nodes.route
         self.sent = clock()

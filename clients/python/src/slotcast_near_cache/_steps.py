@@ -1,8 +1,10 @@
 """An operation is a generator that yields whatever would block. Threads and asyncio differ only in how they carry out these steps."""
 
 import time
-from collections.abc import Callable, Generator, Sequence
+from collections.abc import Callable, Generator, Iterator, Sequence
 from concurrent.futures import Future
+from contextlib import contextmanager
+from contextvars import ContextVar
 from functools import partial
 from typing import Any, NamedTuple, TypeVar
 
@@ -40,10 +42,26 @@ class Wait(NamedTuple):
     signal: Signal | None = None
 
 
+# The ends of the loads whose loaders have led to the running code.
+ENCLOSING_LOADS: ContextVar[tuple[Signal, ...]] = ContextVar("enclosing_loads", default=())
+
+
 class Call(NamedTuple):
     """Gives the loader's result."""
 
     loader: Callable[[], Any]
+    load_end: Signal
+
+    @contextmanager
+    def enclosing(self) -> Iterator[None]:
+        outer = ENCLOSING_LOADS.get()
+        ENCLOSING_LOADS.set((*outer, self.load_end))
+        try:
+            yield
+        finally:
+            # The garbage collector ends an abandoned task in another context.
+            if self.load_end in ENCLOSING_LOADS.get():
+                ENCLOSING_LOADS.set(outer)
 
 
 Step = Send | Wait | Call

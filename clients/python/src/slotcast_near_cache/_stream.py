@@ -24,7 +24,9 @@ class Stream:
         if not key.startswith(self._prefixes):
             return UNHEARD
         lineage = int(version.partition(b"-")[0])
-        return next((log for log in self.logs.values() if log.lineage == lineage), UNHEARD)
+        logs = [log for log in self.logs.values() if log.lineage == lineage]
+        # Shards that an early release has formed can share a lineage. Another shard's heartbeats and indexes would prove nothing.
+        return logs[0] if len(logs) == 1 else UNHEARD
 
     def positions(self) -> list[str]:
         return [f"{shard}:{log.lineage}:{log.index}" for shard, log in self.logs.items()]

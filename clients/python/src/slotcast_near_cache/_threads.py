@@ -109,7 +109,8 @@ class NearCache(BaseCache):
         if isinstance(step, Send):
             return self._pool.send(step)
         if isinstance(step, Call):
-            return step.loader()
+            with step.enclosing():
+                return step.loader()
         if step.signal is None:
             return time.sleep(max(step.seconds, 0))
         with suppress(concurrent.futures.TimeoutError):
