@@ -115,7 +115,7 @@ export class NearCache extends EventEmitter {
   /** @type {import("./batch.js").Reserve<[id: string, write: unknown]>} */
   #reserveWrite = ([id], start, ready) => {
     const key = this.#idOf(nameOf(id));
-    return accept(this, this.#order.enqueue(key, start, { ready }));
+    return accept(this, this.#order.enqueue(key, start, { isByKey: true, ready }));
   };
   /** @type {Tell} */
   #tell = (name, ...told) => {

@@ -14,6 +14,7 @@ const READS = new Set([
   ...["version", "watch", "keys", "scan", "dbsize", "randomkey", "publish", "spublish", "eval_ro", "evalsha_ro", ...OF_TRANSACTIONS],
 ]);
 const SETS = new Set(["set", "setex", "psetex", "mset"]);
+const OF_TTLS = new Set(["expire", "pexpire", "expireat", "pexpireat", "persist", "getex"]);
 const REMOVALS = new Set(["del", "unlink"]);
 /** Marks a command that has its place in the order. It passes `sendCommand` again after a reconnect or a redirect. */
 const SEEN = Symbol("seen");
@@ -28,6 +29,7 @@ export class ClientCommand {
     this.reply = command.promise;
     this.mayWrite = !READS.has(name);
     this.isRemoval = REMOVALS.has(name);
+    this.keepsValue = OF_TTLS.has(name);
     this.isOfAllKeys = OF_ALL_KEYS.has(name) || (!isPipelined && OF_TRANSACTIONS.has(name));
     /** ioredis finds no key in a command that it doesn't know, so the first argument counts as one. @type {string[]} */
     this.keys = (keys.length ? keys : command.args.slice(0, 1)).map((/** @type {unknown} */ key) => idOf(Buffer.isBuffer(key) ? key : String(key)));
@@ -36,6 +38,8 @@ export class ClientCommand {
 }
 
 export class ClientCommands {
+  /** When the commands that are handed over now were called, if they have waited for the slot map. @type {number | undefined} */
+  parkedAt;
   #client;
   #take;
   /** The pipeline whose commands are arriving. @type {{ stream: object, commands: ClientCommand[] } | undefined} */
@@ -51,6 +55,7 @@ export class ClientCommands {
     for (const queue of [client.offlineQueue, client.commandQueue, client.prevCommandQueue]) {
       for (const { command } of queue?.toArray() ?? []) command[SEEN] = true;
     }
+    if (client.delayUntilReady) this.#dateParked();
     const { sendCommand } = client;
     client.sendCommand = (/** @type {any} */ command, /** @type {object | undefined} */ stream, /** @type {unknown} */ node) => {
       if (this.#pipeline?.stream !== stream) this.endPipeline();
@@ -71,6 +76,28 @@ export class ClientCommands {
       for (const pipeline of pipelines) execute(pipeline);
     }
     this.endPipeline();
+  }
+
+  /** A Cluster client parks pipelines as callbacks until it has a slot map. */
+  #dateParked() {
+    const client = this.#client;
+    const { delayUntilReady } = client;
+    /** @param {(error?: Error) => void} resume */
+    const dated = (resume) => {
+      const parkedAt = performance.now();
+      return (/** @type {Error | undefined} */ error) => {
+        this.flush();
+        this.parkedAt = parkedAt;
+        try {
+          resume(error);
+          this.flush();
+        } finally {
+          this.parkedAt = undefined;
+        }
+      };
+    };
+    client._readyDelayedCallbacks = client._readyDelayedCallbacks?.map(dated);
+    client.delayUntilReady = (/** @type {() => void} */ resume) => delayUntilReady.call(client, dated(resume));
   }
 
   /** @param {any} command @param {object | undefined} stream */

@@ -5,7 +5,7 @@
 /** @import { Socket } from "node:net" */
 
 /** So much leaves at once, for the node to work on while the rest is made. */
-const MAX_HELD_BYTES = 8 << 10;
+export const MAX_HELD_BYTES = 8 << 10;
 
 /** @type {Set<Socket> | undefined} */
 let held;

@@ -24,7 +24,7 @@ const ALL_KEYS = Symbol("all keys");
 
 /**
  * A command that may write, or another cache's write. `replaced` is there if it would leave nothing of what its keys held, and says whether it has.
- * @typedef {{ keys: string[], isOfAllKeys: boolean, isRemoval: boolean, replaced?: () => Promise<boolean> }} Change
+ * @typedef {{ keys: string[], isOfAllKeys: boolean, isRemoval: boolean, keepsValue?: boolean, replaced?: () => Promise<boolean> }} Change
  */
 
 /** A cache hears of each change when it is `called`, and again when it is `sent`. @typedef {Record<"called" | "sent", (change: Change) => void>} Watcher */
@@ -152,6 +152,9 @@ export class Order {
     const calledAt = performance.now();
     const isOfAllKeys = commands.some((command) => command.isOfAllKeys);
     const keys = commands.flatMap((command) => command.keys);
+    const { parkedAt } = this.#source;
+    const isOlder = parkedAt !== undefined && keys.every((key) => parkedAt < Math.min(this.#holds.since(key), this.#calls.since(key)));
+    if (isOlder) return commands.forEach((command) => command.send());
     const lanes = "nodes" in this.#client ? keys.map((key) => slotOf(key)) : [0];
     const names = [...new Set([...keys, ...lanes])];
     const named = (/** @type {Tails<Name>} */ tails) => (isOfAllKeys ? tails.all() : [tails.of(ALL_KEYS), ...names.map((name) => tails.of(name))]);

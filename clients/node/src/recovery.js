@@ -139,9 +139,15 @@ export class Recovery {
     for (const [key, intent] of this.#intents) if (intent.isWaiting) this.#giveUp(key, intent, why);
   }
 
-  /** The key's intent. @param {string} key */
-  of(key) {
-    return this.#intents.get(key);
+  keys() {
+    return this.#intents.keys();
+  }
+
+  /** A later write of the key has gone ahead. Its intent, which is returned, counts as expired, and so can only remove it. @param {string} key */
+  overtake(key) {
+    const intent = this.#intents.get(key);
+    if (intent) intent.until = -Infinity;
+    return intent;
   }
 
   /** Own writes matter until the log has told of them. @param {string} key */

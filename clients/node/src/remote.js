@@ -1,5 +1,6 @@
 // The way to the cluster for reads and writes: the client, how long a reply is waited for, and the names of leases.
 import { MisdirectedError, isForbidden } from "./errors.js";
+import { MAX_HELD_BYTES } from "./gather.js";
 import { idInSlot, nameOf, slotOf, tagOf } from "./keys.js";
 import { Transport } from "./transport.js";
 
@@ -30,6 +31,8 @@ export class Remote {
   #transport;
   #isConfined;
   #report;
+  /** The sockets of this tick, and whether each is corked. @type {Map<object, boolean>} */
+  #gathering = new Map();
 
   /** @param {Client} client @param {number} timeoutMs @param {import("./cache.js").Tell} tell @param {import("./errors.js").Report} report */
   constructor(client, timeoutMs, tell, report) {
@@ -59,12 +62,22 @@ export class Remote {
     });
   }
 
-  /** What is sent to a key's node in this tick leaves in one system call. @param {string} key */
+  /** What is sent to a key's node in this tick leaves in few system calls. The first request does not wait, since it may have a deadline. @param {string} key */
   gather(key) {
     const socket = ("nodes" in this.client ? this.#transport.routes.nodeOf(slotOf(key)) : this.client)?.stream;
-    if (!socket || socket.writableCorked) return;
-    socket.cork();
-    process.nextTick(() => socket.uncork());
+    if (!socket) return;
+    const isCorked = this.#gathering.get(socket);
+    if (isCorked === undefined) {
+      this.#gathering.set(socket, false);
+      process.nextTick(() => {
+        if (this.#gathering.get(socket)) socket.uncork();
+        this.#gathering.delete(socket);
+      });
+    } else if (!isCorked || socket.writableLength >= MAX_HELD_BYTES) {
+      if (isCorked) socket.uncork();
+      socket.cork();
+      this.#gathering.set(socket, true);
+    }
   }
 
   /** The lease on loading a key, in its slot. It begins with the key if the user is confined to prefixes. @param {string} key */

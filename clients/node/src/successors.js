@@ -14,10 +14,6 @@ export class Successors {
   /** @type {Map<string, Line>} */
   #lines = new Map();
 
-  keys() {
-    return [...this.#lines.keys()];
-  }
-
   /** @param {string} key @returns {Place} */
   begin(key) {
     const line = this.#lines.get(key) ?? { begun: 0, unfinished: 0, followed: 0 };

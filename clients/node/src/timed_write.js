@@ -17,6 +17,8 @@ const DEL = `#!lua flags=allow-oom\n${DEADLINE}redis.call('del', KEYS[1]) return
 
 /** A request passes for so long, which outlasts a failover. */
 const PASSES_MS = 1_000;
+/** And so much longer for each unfinished write, or the end of a burst would come too late. */
+const BACKLOG_MS = 2;
 /** A new leader's clock may be behind the last one's by the time that a node allows for a message. */
 const CLOCK_MARGIN_MS = 500;
 /** A write that waits for its log looks so often. */
@@ -33,8 +35,8 @@ export const TIMED_DELETE = { script: DEL, otherKeys: [], words: [] };
 /** @param {string} script @param {Words} otherKeys @param {Words} words @returns {Scripted} */
 export const timedScript = (script, otherKeys, words) => ({ script: DEADLINE + script, otherKeys, words });
 
-/** How long a request may pass if its caller waits so long; 0 or less: it can have no deadline. @param {number} timeoutMs */
-export const passesFor = (timeoutMs) => Math.floor(Math.min(PASSES_MS, timeoutMs - CLOCK_MARGIN_MS));
+/** How long a request may pass if its caller waits so long; 0 or less: it can have no deadline. @param {number} timeoutMs @param {number} backlog */
+export const passesFor = (timeoutMs, backlog) => Math.floor(Math.min(PASSES_MS + backlog * BACKLOG_MS, timeoutMs - CLOCK_MARGIN_MS));
 
 export class TimedWrite {
   /** Its reply is awaited on this socket, so a later write of its key may follow it there. @type {object | undefined} */
@@ -76,7 +78,7 @@ export class TimedWrite {
       // A plain command may pass where a script is refused, or gets the error that the caller knows.
       if (error instanceof UnsentError || (isRefused(error) && !this.#fenced.isFollowed())) return undefined;
       if (isRefused(error)) throw error;
-      await sleep(Math.max(this.#overAt - performance.now(), 0));
+      if (performance.now() < this.#overAt) await sleep(this.#overAt - performance.now());
       // If it has landed, a later write may have followed it.
       if (this.#fenced.isFollowed() || !(await this.#isUnchanged(log, index, goesOn).catch(() => false))) throw error;
     }

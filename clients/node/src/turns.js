@@ -10,9 +10,9 @@ export class Turns {
   /** Of each key that is being written, the runs of writes that wait. @type {Map<string, Write[][]>} */
   #waiting = new Map();
 
-  /** @param {string} key */
-  isTaken(key) {
-    return this.#waiting.has(key);
+  /** How many turns of a key run or wait. @param {string} key */
+  count(key) {
+    return (this.#waiting.get(key)?.length ?? -1) + 1;
   }
 
   /** @template T @param {string} key @param {string | object} kind @param {() => Promise<T>} run @returns {Promise<T>} */

@@ -25,6 +25,8 @@ import { within } from "./within.js";
  * failover. If it lasted, as for a user without scripts, all writes and commands would take their round trips one after the other.
  */
 const MAX_STRICT_MS = 1_000;
+/** Requests of one key. Further writes wait for their turn, where only the last is sent. */
+const MAX_IN_FLIGHT = 128;
 const REMOVAL = { text: null, ttlMs: Infinity };
 
 /**
@@ -64,8 +66,8 @@ export class Writer {
   #untimedSince = Infinity;
   /** @type {Watcher} */
   #watcher = {
-    called: ({ keys }) => keys.forEach(this.#parts.written),
-    sent: (change) => (change.isOfAllKeys ? this.#successors.keys() : change.keys).forEach((key) => this.#yieldTo(change, key)),
+    called: ({ keys, keepsValue }) => keepsValue || keys.forEach(this.#parts.written),
+    sent: (change) => (change.isOfAllKeys ? [...this.pending.keys(), ...this.#parts.recovery.keys()] : change.keys).forEach((key) => this.#yieldTo(change, key)),
   };
 
   /** @param {Parts} parts */
@@ -162,7 +164,7 @@ export class Writer {
     const { remote, order } = this.#parts;
     const ask = () => remote.send(key, (client) => versionOf(client, key), { isRead: true });
     return order.start(key, () => {
-      if (!this.#turns.isTaken(key) && !order.isApart) return ask();
+      if (this.#turns.count(key) === 0 && !order.isApart) return ask();
       const earlier = this.pending.get(key);
       if (earlier) earlier.timed = undefined; // the next write must not follow it past this read
       return order.hold(key, this.#turns.take(key, "wait", ask));
@@ -226,11 +228,12 @@ export class Writer {
   #timing(key, { kind, scripted }, earlier) {
     const { remote, follower, options } = this.#parts;
     const log = follower.logAt(key);
-    const passesMs = passesFor(options.hardTimeoutMs);
+    const passesMs = passesFor(options.hardTimeoutMs, this.pending.size);
     const socket = remote.socketOf(key);
     if (kind === "keep" || !log || !socket || passesMs <= 0) return undefined;
     this.#clocks.refresh(log, key, performance.now());
-    if (this.#turns.isTaken(key) && earlier?.timed?.socket !== socket) return undefined;
+    const unfinished = this.#turns.count(key);
+    if (unfinished >= MAX_IN_FLIGHT || (unfinished > 0 && earlier?.timed?.socket !== socket)) return undefined;
     const time = this.#clocks.earliest(log, performance.now());
     return time === undefined || !scripted ? undefined : { log, time, passesMs, socket };
   }
@@ -314,13 +317,13 @@ export class Writer {
   }
 
   /** The client's own command, or another cache's write, has entered the connection. @param {Change} change @param {string} key */
-  #yieldTo({ replaced, isRemoval }, key) {
+  #yieldTo({ replaced, isRemoval, keepsValue }, key) {
     const { recovery, written } = this.#parts;
-    written(key);
+    if (!keepsValue) written(key);
     this.#successors.follow(key, replaced);
-    // The replay would remove the new value, since the log does not say whose it is.
-    const intent = isRemoval ? undefined : recovery.of(key);
-    if (!intent) return;
+    const intent = recovery.overtake(key);
+    if (!intent || isRemoval) return;
+    // The replay would remove the new value.
     replaced?.().then((isReplaced) => {
       if (isReplaced && intent.isWaiting && recovery.holds(key, intent)) recovery.end(key, intent, "overtaken");
     });

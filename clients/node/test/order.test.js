@@ -77,6 +77,24 @@ test("so they do before the client has connected, also with a command that is ol
   assert.ok((await client.ttl("other")) <= 30);
 });
 
+test("and while a cluster client keeps its pipelines back for the slot map", async (t) => {
+  const client = clustered(t, { enableAutoPipelining: true });
+  const cache = cacheOver(t, client);
+  await Promise.all([client.del("cold:1"), cache.set("cold:1", 1), cache.set("cold:2", 2), client.del("cold:2"), client.set("cold:3", 3), cache.delete("cold:3")]);
+  assert.deepEqual(await Promise.all([1, 2, 3].map((n) => client.get(`cold:${n}`))), ["1", null, null]);
+});
+
+test("a busy key takes few requests", async (t) => {
+  const client = clientAt(t, node.port);
+  const cache = cacheOver(t, client);
+  await become(cache, "clock", undefined);
+  await cache.set("busy", 0);
+  const sent = t.mock.method(client, "sendCommand").mock;
+  await Promise.all(Array.from({ length: 2_000 }, (_, n) => cache.set("busy", n)));
+  assert.ok(sent.callCount() < 200, `${sent.callCount()} requests`);
+  assert.equal(await client.get("busy"), "1999");
+});
+
 test("a command that does not name the key comes after the write too", async (t) => {
   const client = clientAt(t, node.port);
   const cache = cacheOver(t, client);
@@ -130,12 +148,13 @@ test("a write that misses its deadline behind a blocking command lands, unless a
   await become(cache, "clock", undefined);
   await cache.set("slow", 1);
   const blocking = client.blpop("nothing", 1.2);
-  const keys = ["slow", "slow:deleted", "slow:set", "slow:twice", "slow:counted"];
+  const keys = ["slow", "slow:deleted", "slow:set", "slow:twice", "slow:counted", "slow:taken"];
   const writes = keys.map((key) => cache.set(key, 5));
-  await Promise.all([blocking, client.del(keys[1]), client.set(keys[2], 6), cache.set(keys[3], 7), client.incr(keys[4])]);
-  assert.deepEqual(await Promise.all(writes), ["now", "now", "now", "now", "later"]);
+  await Promise.all([blocking, client.del(keys[1]), client.set(keys[2], 6), cache.set(keys[3], 7), client.incr(keys[4]), client.getdel(keys[5])]);
+  assert.deepEqual(await Promise.all(writes), ["now", "now", "now", "now", "later", "later"]);
+  assert.equal(await cache.get(keys[5]), undefined);
   await eventually(() => cache.stats().waiting === 0, "nothing is left");
-  assert.deepEqual(await client.mget(keys), ["5", null, "6", "7", null]);
+  assert.deepEqual(await client.mget(keys), ["5", null, "6", "7", null, null]);
 });
 
 test("neither a write-through nor another cache of the client lands over a later delete", async (t) => {
