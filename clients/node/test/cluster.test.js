@@ -271,6 +271,7 @@ function lose(client, method) {
 
 test("when the write behind one that waits is refused, the old value goes too", async () => {
   const { cache, client } = start();
+  lose(client, "eval"); // so writes are fenced by versions
   await cache.set("refused", "old");
   await warm(cache, "refused"); // so that the log of its shard is known
   await cluster.limit(1);
@@ -286,6 +287,7 @@ test("when the write behind one that waits is refused, the old value goes too", 
 
 test("a removal that arrives when nobody waits for it any more leaves what is newer", async () => {
   const { cache, client } = start({ hardTimeoutMs: 2_000 });
+  lose(client, "eval");
   await cache.set("late", "old");
   await warm(cache, "late");
   const held = [];

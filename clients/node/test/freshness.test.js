@@ -92,6 +92,7 @@ test("the only writer of a key keeps its last value, whatever became of those be
   assert.equal(await writer.get("alone"), "3");
   // The first arrives, and its answer is lost.
   await become(cache, "alone", 3);
+  client.eval = () => Promise.reject(new Error("nothing was sent")); // so writes are fenced by versions
   let arrive;
   const { call } = client;
   client.call = function (...words) {
@@ -133,6 +134,7 @@ test("another's removal is not taken for an own one that may have arrived", asyn
   const writer = plain(t);
   const { cache, client, cut, mend } = await behindLine(t, node.port);
   await become(cache, "removed", undefined);
+  client.eval = () => Promise.reject(new Error("nothing was sent")); // so writes are fenced by versions
   client.set = function () {
     return lost(this);
   };
