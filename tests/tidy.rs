@@ -7,7 +7,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The crates that are not parts of the server: what it shares with its clients, those clients, and tools.
-const BESIDE: &[&str] = &["load", "near-cache", "near-cache-driver", "simulator", "testkit", "verify", "wire"];
+const BESIDE: &[&str] =
+    &["load", "near-cache", "near-cache-driver", "simulator", "testkit", "verify", "wire"];
 
 /// Layers that are too small for a crate of their own: they import nothing from the rest of theirs.
 const LOWER_FOLDERS: &[&str] = &[

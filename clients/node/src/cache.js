@@ -171,7 +171,7 @@ export class NearCache extends EventEmitter {
     };
     this.#drain = new Drain(this, client, order, () => recovery.size);
     const ending = { closing, closed: this.#closed.signal, accept: this.#drain.add.bind(this.#drain) };
-    this.#writer = new Writer({ remote, follower, recovery, newest, order, values, options: this.#options, ...ending, written, report });
+    this.#writer = new Writer({ remote, follower, recovery, newest, l1: this.#l1, order, values, options: this.#options, ...ending, written, report });
     if (!given.positions && !given.onFirstSync && !given.onColdStart) return;
     this.#startup = new Startup(given, follower, report);
     this.#isStarting = true;

@@ -153,7 +153,8 @@ export class Order {
     const isOfAllKeys = commands.some((command) => command.isOfAllKeys);
     const keys = commands.flatMap((command) => command.keys);
     const { parkedAt } = this.#source;
-    const isOlder = parkedAt !== undefined && keys.every((key) => parkedAt < Math.min(this.#holds.since(key), this.#calls.since(key)));
+    const since = (/** @type {string} */ key) => (this.#queued.of(key) ? -Infinity : Math.min(this.#holds.since(key), this.#calls.since(key)));
+    const isOlder = parkedAt !== undefined && keys.every((key) => parkedAt < since(key));
     if (isOlder) return commands.forEach((command) => command.send());
     const lanes = "nodes" in this.#client ? keys.map((key) => slotOf(key)) : [0];
     const names = [...new Set([...keys, ...lanes])];

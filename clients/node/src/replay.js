@@ -107,12 +107,11 @@ export class Replay {
   /** The same where the script decides. @param {string} key @param {Intent} intent @param {Decided} decided @returns {Promise<How | undefined>} */
   async #carryOutNewest(key, intent, decided) {
     const [newest, stamp] = /** @type {[Newest, Stamp]} */ ([this.#parts.newest, intent.stamp]);
-    const text = performance.now() < intent.until ? intent.text : null;
-    const write = { text, ttlMs: timeLeft(intent.until), version: decided.verdict === "write" ? decided.version : "none" };
-    const fenced = this.#fenced(key, intent, text);
     try {
-      await newest.readClock(fenced, key);
-      const outcome = await newest.write(fenced, key, stamp, write);
+      await newest.readClock(this.#fenced(key, intent), key);
+      const text = performance.now() < intent.until ? intent.text : null;
+      const write = { text, ttlMs: timeLeft(intent.until), version: decided.verdict === "write" ? decided.version : "none" };
+      const outcome = await newest.write(this.#fenced(key, intent, text), key, stamp, write);
       return outcome === "written" || (outcome === "removed" && intent.text === null) ? "recovered" : "overtaken";
     } catch (error) {
       if (!isRefused(error)) throw error;

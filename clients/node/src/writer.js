@@ -48,7 +48,7 @@ const REMOVAL = { text: null, ttlMs: Infinity };
  * `written` sees to it that nothing older than a write is read in this process.
  * @typedef {{ remote: import("./remote.js").Remote, follower: import("./follower.js").Follower, recovery: Recovery, newest?: Newest,
  *   options: { maxIntents: number, softTimeoutMs: number, hardTimeoutMs: number },
- *   order: import("./order.js").Order, values: import("./written_values.js").WrittenValues,
+ *   l1: import("./l1.js").L1, order: import("./order.js").Order, values: import("./written_values.js").WrittenValues,
  *   closing: AbortSignal, closed: AbortSignal, accept(work: Promise<unknown>): void, written(key: string): void,
  *   report: import("./errors.js").Report }} Parts
  */
@@ -66,7 +66,7 @@ export class Writer {
   #untimedSince = Infinity;
   /** @type {Watcher} */
   #watcher = {
-    called: ({ keys, keepsValue }) => keepsValue || keys.forEach(this.#parts.written),
+    called: (change) => change.keys.forEach((key) => this.#forget(change, key)),
     sent: (change) => (change.isOfAllKeys ? [...this.pending.keys(), ...this.#parts.recovery.keys()] : change.keys).forEach((key) => this.#yieldTo(change, key)),
   };
 
@@ -316,10 +316,17 @@ export class Writer {
     }
   }
 
+  /** A new TTL does nothing to a value that has expired, which stays as the last one. @param {Change} change @param {string} key */
+  #forget({ keepsValue }, key) {
+    const { l1, written } = this.#parts;
+    if (!keepsValue || l1.peek(key, performance.now())) written(key);
+  }
+
   /** The client's own command, or another cache's write, has entered the connection. @param {Change} change @param {string} key */
-  #yieldTo({ replaced, isRemoval, keepsValue }, key) {
-    const { recovery, written } = this.#parts;
-    if (!keepsValue) written(key);
+  #yieldTo(change, key) {
+    const { replaced, isRemoval } = change;
+    const { recovery } = this.#parts;
+    this.#forget(change, key);
     this.#successors.follow(key, replaced);
     const intent = recovery.overtake(key);
     if (!intent || isRemoval) return;

@@ -115,6 +115,9 @@ test("a hit comes after a write that is under way", async (t) => {
   assert.deepEqual(replies, ["now", 2, "now", undefined, "now"]);
   await become(cache, "hit", 3);
   assert.deepEqual(await Promise.all([client.del("hit"), cache.get("hit")]), [1, undefined]);
+  await cache.set("hit", 4);
+  await become(cache, "hit", 4);
+  assert.deepEqual(await Promise.all([client.expire("hit", 0), cache.get("hit")]), [1, undefined]);
 });
 
 test("the last of thousands of keys in one call keeps its place", async (t) => {

@@ -99,11 +99,11 @@ class Threads(Case):
             self.assertEqual((first.result(), second.result(), gate.calls, self.other.get(self.key)), (1, 1, 1, b"1"))
 
     def test_only_a_value_that_merely_expired_is_served_as_stale(self):
-        cache = self.cache(ttl=1.5, prefixes=[self.key, "{" + self.key])
+        cache = self.cache(ttl=4, prefixes=[self.key, "{" + self.key])
         keys = [f"{{{self.key}}}{number}" for number in range(7)]
         loaded, written, fetched, deleted_before, deleted_after, overwritten_after, deleted_here = keys
         cache.get_or_load(loaded, lambda: 1)
-        self.other.set(fetched, 1, px=1500)
+        self.other.set(fetched, 1, px=4000)
         cache.get(fetched)
         cache.set_many(dict.fromkeys([written, *keys[3:]], 1))
         self.wait_heard(cache, self.key)

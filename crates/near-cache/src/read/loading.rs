@@ -289,11 +289,18 @@ impl Loading {
                 join
             }
         };
-        self.await_load(key, joined, here, policy).await
+        self.await_load(key, joined, here, policy, readable).await
     }
 
     /// Waits for a load. A stale value takes its place if it fails or is slow, unless the key has changed meanwhile.
-    async fn await_load(&self, key: &[u8], joined: Join<Loaded>, here: Here, policy: &Policy) -> Loaded {
+    async fn await_load(
+        &self,
+        key: &[u8],
+        joined: Join<Loaded>,
+        here: Here,
+        policy: &Policy,
+        readable: Readable,
+    ) -> Loaded {
         let Fetching { counts, breaker, .. } = &*self.fetching;
         let patience = match here.age {
             Age::Due => {
@@ -314,6 +321,9 @@ impl Loading {
                 return here.loaded(From::Stale);
             }
             if waited.is_err() {
+                if let Some(successor) = self.successor(key, policy, readable).await {
+                    return Ok((present(successor), From::Cluster));
+                }
                 waited = timeout(policy.hard_timeout.saturating_sub(patience), load).await;
             }
         }
@@ -322,6 +332,14 @@ impl Loading {
             Ok(None) => Err(Error::unloaded("the loader has panicked".into())),
             Err(_) => Err(Error::Unserved("the loader takes longer; it goes on".into())),
         }
+    }
+
+    /// The fresh value that has replaced a stale one, as when another process was quicker to load it.
+    async fn successor(&self, key: &[u8], policy: &Policy, readable: Readable) -> Option<Content> {
+        let key = Bytes::copy_from_slice(key);
+        let fetched = timeout(policy.soft_timeout, self.fetching.fetch_aged(&key, policy)).await;
+        let (age, found, _) = fetched.ok()?.ok()?;
+        found.content.filter(readable).filter(|_| matches!(age, Age::Fresh | Age::Due))
     }
 }
 

@@ -38,8 +38,12 @@ pub async fn finish_writes(loading: &Loading, tokens: &Tokens, reporter: &Report
 pub fn report_lost_writes(fetching: &Fetching, tokens: &Tokens, reporter: &Reporter) {
     let mut keys = BTreeSet::from_iter(fetching.recovery.lock().close(&fetching.l1));
     keys.extend(tokens.give_up());
+    if !keys.is_empty() {
+        // The reporter logs nothing within a second of another failure.
+        tracing::warn!("near cache: closed with {} deferred write(s) left", keys.len());
+    }
     for key in &keys {
-        // Only the first report is logged, so each gives their number.
+        // A listener may miss some reports, so each gives their number.
         let why = format!("the cache was closed with {} deferred write(s) left", keys.len());
         reporter.report(Doing::Writing, Some(key), Error::Uncertain(why));
     }

@@ -169,7 +169,9 @@ impl Recovering {
                 Ok(Sent::Now)
             }
             Err(error @ (Error::Unserved(_) | Error::Uncertain(_))) => {
-                let is_deferred = trying.number.is_some() && self.fetching.recovery.lock().defers();
+                let is_remembered = trying.number.is_some();
+                drop(trying); // from here on a `close` reports the write
+                let is_deferred = is_remembered && self.fetching.recovery.lock().defers();
                 if is_deferred { Ok(Sent::Later) } else { Err(error) }
             }
             Err(error) => {
