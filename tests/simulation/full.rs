@@ -10,11 +10,15 @@ use slotcast_session::context::Context;
 
 use crate::client::Client;
 use crate::connection::Request;
+use crate::node::Node;
 use crate::workload::{FILLER_TAGS, command, filler_key};
 use crate::world::World;
 
 /// Each node's `maxmemory`.
 const LIMITS: [u64; 3] = [64 << 10, 48 << 10, 64 << 10];
+/// By so much a node with a higher limit may pass the lowest: the size of a replica's tables depends on how it got its keys. It is less
+/// than one value.
+const TABLE_SLACK: u64 = 1 << 10;
 /// Keys of a hash tag. So few that their table's size does not depend on its hash seed.
 const KEYS_A_TAG: usize = 7;
 const VALUE_BYTES: usize = 1500;
@@ -71,7 +75,13 @@ pub fn check(world: &mut World, seed: u64) -> u64 {
     let most = |world: &World, figure: fn(&Context) -> u64| {
         world.nodes().iter().flatten().map(|node| figure(&node.server.context)).max().unwrap_or(0)
     };
-    let fits = |world: &World| !is_full(seed) || most(world, Context::used_memory) <= LIMITS[1];
+    let fits = |world: &World| {
+        let is_within = |(node, limit): (&Option<Node>, u64)| {
+            let allowed = limit.min(LIMITS[1] + TABLE_SLACK);
+            node.as_ref().is_none_or(|node| node.server.context.used_memory() <= allowed)
+        };
+        !is_full(seed) || world.nodes().iter().zip(LIMITS).all(is_within)
+    };
     world.step_until(CATCHES_UP, fits);
     let evicted = most(world, |context| context.metrics.evicted_keys.count());
     if is_full(seed) != (evicted > 0) || !fits(world) {
