@@ -50,12 +50,12 @@ export function createHandlers(cache, { name = "next", ttlMs = 30 * 86_400_000, 
 }
 
 /** What all requests of a process share. @param {string} folder @param {Parts} parts */
-function openSite(folder, { entries, attempt, onError }) {
+function openSite(folder, { cache, entries, attempt, onError }) {
   const build = new Build(folder, now(), onError);
   // Registered this early, a build learns of a flush before its first server starts.
-  const registering = build.isRunning ? attempt(() => entries.history.startOf(build)) : undefined;
+  const registering = build.isRunning ? attempt(() => accept(cache, entries.history.startOf(build))) : undefined;
   const pages = new Pages(build, { entries, attempt, now });
-  entries.history.holdRecords(within("the cluster", pages.prepare(), MAX_HOLD_MS));
+  entries.history.holdRecords(within("the cluster", accept(cache, pages.prepare()), MAX_HOLD_MS));
   return { build, registering, pages };
 }
 
