@@ -93,10 +93,8 @@ impl Dispatch<'_> {
         let room = match self.intake.rooms.iter().find(|(id, _)| *id == shard.id) {
             Some((_, room)) => *room,
             None => {
-                let room = self.room(shard).map_err(|shortage| match shortage {
-                    Shortage::Passing => Refusal::Passing(Obstacle::Room),
-                    Shortage::Lasting => Refusal::Lasting(CommandError::OUT_OF_MEMORY),
-                })?;
+                let room = self.present_room(shard).map_err(Refusal::Passing)?;
+                let room = room.ok_or(Refusal::Lasting(CommandError::OUT_OF_MEMORY))?;
                 if self.view.is_none() {
                     return Ok(());
                 }
@@ -114,6 +112,28 @@ impl Dispatch<'_> {
         intake.bytes += (words.map(<[u8]>::len).sum::<usize>() + A_WRITE * requests.len()) as u64;
         intake.growth = intake.growth.saturating_add(growth);
         Ok(())
+    }
+
+    /// The [room](Dispatch::room) for a write; `None`: it is refused.
+    #[inline]
+    pub(super) fn present_room(&self, shard: &Shard) -> Result<Option<u64>, Obstacle> {
+        match self.room(shard) {
+            Ok(room) => Ok(Some(room)),
+            Err(Shortage::Passing) => Err(Obstacle::Room),
+            Err(Shortage::Lasting) => self.confirm_shortage(shard),
+        }
+    }
+
+    /// A follower's replica may still hold keys that the leader has deleted, so it refuses a write only once it is up to date.
+    #[cold]
+    fn confirm_shortage(&self, shard: &Shard) -> Result<Option<u64>, Obstacle> {
+        let follows = self.is_standalone() && self.view.as_ref().is_some_and(|view| !view.serves(shard.id));
+        match self.shards.get(&shard.id).filter(|_| follows) {
+            // The leader admits a relayed write itself.
+            Some(_) if shard.outbound.is_relayed => Ok(Some(u64::MAX)),
+            Some(replica) if !self.confirmed.has(shard.id) => Err(Obstacle::Lease(replica.clone())),
+            _ => Ok(None),
+        }
     }
 
     /// What the admitted batch may take beyond its own bytes. To be held until it is applied.

@@ -403,6 +403,7 @@ impl<'a> Dispatch<'a> {
         match admitted {
             Some(Err(Refusal::Lasting(error))) => return self.reject(args, &error),
             Some(Err(Refusal::Passing(Obstacle::Lock(taken)))) => return taken.into(),
+            Some(Err(Refusal::Passing(obstacle @ Obstacle::Lease(_)))) => return Step::Retry(obstacle),
             // What else passes is waited for by EXEC.
             _ => {}
         }

@@ -13,6 +13,7 @@ mod relaying;
 mod renames;
 mod requests;
 mod restoring;
+mod room;
 mod scripts;
 mod shards;
 mod shared_connection;
