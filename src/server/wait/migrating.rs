@@ -13,7 +13,7 @@ use slotcast_keyspace::rdb::content::Content;
 use slotcast_keyspace::rdb::payload::dump;
 use slotcast_session::state::migration::Migration;
 use slotcast_session::state::transaction::{Queued, Watched};
-use slotcast_tools::client::failure::{Failure, is_passing};
+use slotcast_tools::client::failure::Failure;
 use slotcast_tools::client::large::staging::{Destination, Expiry, Outcome};
 use slotcast_tools::client::nodes::Nodes;
 use slotcast_tools::client::reply::{first_reply, printable};
@@ -129,7 +129,7 @@ impl Connection {
                     match send_in_parts(migration, record.clone(), ttl, replace).await? {
                         Ok(Outcome::Restored | Outcome::Expired) => None,
                         Ok(Outcome::Kept) => Some("BUSYKEY Target key name already exists.".into()),
-                        Err(Failure::Passing(why)) if !is_passing(&why) => {
+                        Err(Failure::Passing(why)) if !why.kind.is_passing() => {
                             return Err(format!("IOERR error or timeout writing to target instance: {why}"));
                         }
                         // A Redis that is importing the slot takes only RESTORE, and so may the user's rights.

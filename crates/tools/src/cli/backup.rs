@@ -32,11 +32,11 @@ pub fn run(target: Target, folder: &Path, with_users: bool, dialect: Dialect) ->
     }
     let scanned = match fetch(&mut nodes, &mut draft) {
         Ok(Answer::File) => None,
-        Err(Failure::Lasting(why)) => return Err(why),
+        Err(Failure::Lasting(why)) => return Err(why.into()),
         // A proxy may hang up on SYNC instead of refusing it.
         Ok(Answer::Refusal(why)) | Err(Failure::Passing(why)) => {
             if nodes.is_cluster() {
-                return Err(why);
+                return Err(why.into());
             }
             scan_instead(&nodes, &mut draft)?;
             Some(format!("The keys were scanned one by one, as SYNC gave no file: {why}"))
@@ -70,8 +70,8 @@ pub fn run(target: Target, folder: &Path, with_users: bool, dialect: Dialect) ->
 fn scan_instead(nodes: &Nodes, draft: &mut Draft) -> Result<(), String> {
     draft.clear();
     let ((file, _), address) = (draft.create("keys-1.rdb")?, nodes.entry());
-    let fetched =
-        Connection::open(address, &nodes.target, PATIENCE).and_then(|mut node| scan::fetch(&mut node, file));
+    let fetched = Connection::open(address, &nodes.target, PATIENCE)
+        .and_then(|mut node| Ok(scan::fetch(&mut node, file)?));
     fetched.map_err(|error| format!("{address}: {error}"))
 }
 
@@ -98,7 +98,7 @@ fn attempt(nodes: &Nodes, draft: &mut Draft) -> Result<Answer, Failure> {
     let masters = nodes.masters();
     let bar = &progress::bytes("fetching", masters.iter().filter_map(|master| estimate(nodes, master)).sum());
     let files = (1..=masters.len()).map(|number| draft.create(&format!("keys-{number}.rdb")));
-    let files = files.collect::<Result<Vec<_>, _>>().map_err(Failure::Lasting)?;
+    let files = files.collect::<Result<Vec<_>, _>>().map_err(Failure::lasting)?;
     let (target, slots) = (&nodes.target, nodes.slots());
     let answers: Result<Vec<_>, _> = std::thread::scope(|scope| {
         let threads = masters.iter().zip(files).map(|(master, (mut file, _))| {

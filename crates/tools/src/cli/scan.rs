@@ -22,6 +22,7 @@ use crate::cli::status::databases;
 use crate::client::connection::Connection;
 use crate::client::failure::Failure;
 use crate::client::reply::{bytes, elements, printable};
+use crate::client::server_error::ErrorKind;
 use crate::import::progress;
 
 /// Keys that SCAN is asked for at a time.
@@ -91,9 +92,9 @@ fn selectable(node: &mut Connection) -> Result<u64, String> {
     for number in 1..MAX_DATABASES as u64 {
         match node.select(number) {
             Ok(()) => {}
-            Err(Failure::Passing(why)) => return Err(why),
+            Err(Failure::Passing(why)) => return Err(why.into()),
             Err(Failure::Lasting(why)) => {
-                if why.starts_with("NOPERM") {
+                if why.kind == ErrorKind::NoPermission {
                     warn!("databases that INFO does not list are left out: {why}");
                 }
                 return Ok(number);
@@ -112,8 +113,8 @@ fn copy(node: &mut Connection, keys: &[&[u8]], output: &mut Output) -> Result<()
     node.send(&requests)?;
     for key in keys {
         let refused = |why: &str| format!("the key {}: {}", key.escape_ascii(), printable(why.as_bytes()));
-        (0..3).try_for_each(|_| node.result().map(drop)).map_err(|why| refused(&why))?;
-        let (payload, deadline) = match node.result().map_err(|why| refused(&why))? {
+        (0..3).try_for_each(|_| node.result().map(drop)).map_err(|why| refused(&why.to_string()))?;
+        let (payload, deadline) = match node.result().map_err(|why| refused(&why.to_string()))? {
             OwnedFrame::Array(replies) => match <[OwnedFrame; 2]>::try_from(replies) {
                 // It has gone since SCAN.
                 Ok([OwnedFrame::Null, _]) => continue,

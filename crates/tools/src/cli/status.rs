@@ -3,8 +3,8 @@
 use crate::cli::output::say;
 use crate::client::connection::{Connection, PATIENCE};
 use crate::client::listing::processes;
-use crate::client::nodes::is_no_cluster;
 use crate::client::reply::{bytes, elements, field, printable};
+use crate::client::server_error::{ErrorKind, ServerError};
 use crate::client::target::Target;
 
 /// The exit code if all slots are served, but something needs attention.
@@ -22,7 +22,7 @@ pub struct Health {
 
 impl Health {
     /// Asks a node.
-    pub fn ask(node: &mut Connection) -> Result<Self, String> {
+    pub fn ask(node: &mut Connection) -> Result<Self, ServerError> {
         let reply = node.command(&["CLUSTER", "HEALTH"])?;
         let mut lines = elements(&reply).iter().map(|line| printable(bytes(line)));
         Ok(Self { state: lines.next().ok_or("it says nothing of its health")?, sentences: lines.collect() })
@@ -49,7 +49,7 @@ pub struct Member {
 }
 
 /// The nodes that a node knows, by address.
-pub fn members(node: &mut Connection) -> Result<Vec<Member>, String> {
+pub fn members(node: &mut Connection) -> Result<Vec<Member>, ServerError> {
     let member = |line: &str| {
         let line = printable(line.as_bytes());
         let words: Vec<&str> = line.split_whitespace().collect();
@@ -75,13 +75,13 @@ pub fn run(target: &Target) -> Result<u8, String> {
 fn show(target: &Target) -> Result<u8, String> {
     let mut node = Connection::open(&target.address, target, PATIENCE)?;
     let health = match Health::ask(&mut node) {
-        Err(error) if is_no_cluster(&error) || is_single_redis(&error, &mut node) => {
+        Err(error) if error.kind == ErrorKind::NoCluster || is_single_redis(&error, &mut node) => {
             return single(&mut node);
         }
         health => health?,
     };
     match members(&mut node) {
-        Err(error) if is_no_cluster(&error) => {
+        Err(error) if error.kind == ErrorKind::NoCluster => {
             say("a cluster's standalone port; ask a node's own port for the list of nodes")
         }
         members => list(members?),
@@ -92,9 +92,9 @@ fn show(target: &Target) -> Result<u8, String> {
 }
 
 /// Redis refuses the subcommand HEALTH before it says that it is no cluster.
-fn is_single_redis(refusal: &str, node: &mut Connection) -> bool {
-    refusal.to_lowercase().contains("unknown subcommand")
-        && members(node).is_err_and(|error| is_no_cluster(&error))
+fn is_single_redis(refusal: &ServerError, node: &mut Connection) -> bool {
+    refusal.kind == ErrorKind::UnknownSubcommand
+        && members(node).is_err_and(|error| error.kind == ErrorKind::NoCluster)
 }
 
 fn list(members: Vec<Member>) {

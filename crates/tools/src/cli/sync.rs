@@ -7,10 +7,11 @@ use std::time::Duration;
 use indicatif::ProgressBar;
 use slotcast_wire::args::OwnedArgs;
 
-use crate::client::connection::{Connection, explain};
-use crate::client::failure::{Failure, is_passing};
+use crate::client::connection::Connection;
+use crate::client::failure::Failure;
 use crate::client::nodes::{SlotMap, slot_map};
 use crate::client::reply::printable;
+use crate::client::server_error::{ErrorKind, ServerError};
 use crate::client::target::{Address, Target};
 use crate::client::transfer::Transfer;
 
@@ -24,7 +25,7 @@ pub enum Answer {
     /// With the file, which is written.
     File,
     /// With this error, which will not pass.
-    Refusal(String),
+    Refusal(ServerError),
 }
 
 /// Writes the keys that a master serves by `slots`, or all keys if that is empty. The bar advances by bytes.
@@ -34,7 +35,7 @@ pub fn fetch(
     file: &mut File,
     bar: &ProgressBar,
 ) -> Result<Answer, Failure> {
-    let passing = |why: String| Failure::Passing(format!("{address}: {why}"));
+    let passing = |why: ServerError| Failure::Passing(why.about(&address));
     let mut node = Connection::open(address, target, PATIENCE).map_err(passing)?;
     // Otherwise Redis would collect its writes for a replica. One that does not know the option sends the file all the same.
     let _ = node.command(&["REPLCONF", "rdb-only", "1"]);
@@ -51,22 +52,22 @@ pub fn fetch(
     let mut from = BufReader::with_capacity(1 << 20, node);
     let mut line = first_line(&mut from).map_err(passing)?;
     // Redis takes SYNC only alone.
-    if line.contains("pending output") {
+    if ServerError::parse(line.trim_start_matches('-')).kind == ErrorKind::PendingOutput {
         line = from
             .get_mut()
             .send(requests[1].encoded())
             .and_then(|()| first_line(&mut from))
             .map_err(passing)?;
     }
-    let error = line.trim_start_matches('-');
+    let error = ServerError::parse(line.trim_start_matches('-'));
     let mut transfer = match Transfer::announced(&line) {
         Some(transfer) => transfer,
-        None if error.contains("try again") || is_passing(error) => return Err(passing(error.into())),
-        None => return Ok(Answer::Refusal(format!("{address}: SYNC: {error}"))),
+        None if error.kind.is_passing() || error.kind == ErrorKind::TryLater => return Err(passing(error)),
+        None => return Ok(Answer::Refusal(error.about("SYNC").about(address))),
     };
-    let unwritten = |error| Failure::Lasting(format!("the backup cannot be written: {error}"));
+    let unwritten = |error| Failure::lasting(format!("the backup cannot be written: {error}"));
     loop {
-        let chunk = from.fill_buf().map_err(explain).map_err(passing)?;
+        let chunk = from.fill_buf().map_err(|error| passing(error.into()))?;
         let length = chunk.len();
         if length == 0 {
             return Err(passing("it has broken its file off".into()));
@@ -80,11 +81,11 @@ pub fn fetch(
 }
 
 /// The line that stands before the file, or an error reply. Redis sends empty ones while it saves.
-fn first_line(from: &mut impl BufRead) -> Result<String, String> {
+fn first_line(from: &mut impl BufRead) -> Result<String, ServerError> {
     let mut line = Vec::new();
     while line.trim_ascii().is_empty() {
         line.clear();
-        if from.by_ref().take(MAX_LINE).read_until(b'\n', &mut line).map_err(explain)? == 0 {
+        if from.by_ref().take(MAX_LINE).read_until(b'\n', &mut line)? == 0 {
             return Err("it has closed the connection".into());
         }
     }

@@ -8,6 +8,7 @@ use slotcast_config::encoding;
 use crate::client::connection::{Connection, PATIENCE};
 use crate::client::nodes::Nodes;
 use crate::client::reply::{bytes, elements, field, printable};
+use crate::client::server_error::ServerError;
 
 const DEFAULT: &[u8] = b"default";
 
@@ -58,9 +59,9 @@ fn parse<'a>(lines: impl Iterator<Item = &'a [u8]>) -> Result<Users, String> {
 /// Sets users on the target, and so on all nodes of its cluster. Returns how many, and a sentence on each that differs but was kept.
 pub fn restore(nodes: &Nodes, users: &Users, wanted: Wanted) -> Result<(usize, Vec<String>), String> {
     let (address, me) = (nodes.entry(), nodes.target.user.as_deref().unwrap_or(DEFAULT));
-    let failed = |why: String| format!("{address}: the keys are restored, but not all users: {why}");
+    let failed = |why: ServerError| format!("{address}: the keys are restored, but not all users: {why}");
     let mut node = Connection::open(address, &nodes.target, PATIENCE).map_err(failed)?;
-    let (restored, kept) = set(&mut node, me, users, wanted).map_err(failed)?;
+    let (restored, kept) = set(&mut node, me, users, wanted).map_err(|why| failed(why.into()))?;
     let sentence = |name: &[u8]| {
         let flag = if name == me || name == DEFAULT { "--all-users" } else { "--replace" };
         format!("the user {} differs from the backup's, and was kept ({flag} overwrites it)", printable(name))
@@ -91,13 +92,13 @@ pub fn of_source(nodes: &Nodes) -> Result<Users, String> {
 pub fn copy(nodes: &Nodes, users: &Users, wanted: Wanted) -> Result<(usize, BTreeSet<String>), String> {
     let me = nodes.target.user.as_deref().unwrap_or(DEFAULT);
     let failed =
-        |why: String| format!("the target has not taken all users ({why}); set the rest by ACL SETUSER");
+        |why: ServerError| format!("the target has not taken all users ({why}); set the rest by ACL SETUSER");
     let report = nodes.command(&["INFO", "server"]).map_err(failed)?;
     let shares_users = field(&report, "slotcast_version").is_some();
     let (mut most, mut all_kept) = (0, BTreeSet::new());
     for address in if shares_users { vec![nodes.entry().clone()] } else { nodes.masters() } {
         let mut node = Connection::open(&address, &nodes.target, PATIENCE).map_err(failed)?;
-        let (copied, kept) = set(&mut node, me, users, wanted).map_err(failed)?;
+        let (copied, kept) = set(&mut node, me, users, wanted).map_err(|why| failed(why.into()))?;
         most = most.max(copied);
         all_kept.extend(kept.into_iter().map(printable));
     }

@@ -1,6 +1,6 @@
 //! One blocking connection, plain or with TLS, that has logged in.
 
-use std::io::{self, ErrorKind, Read, Write};
+use std::io::{self, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +11,8 @@ use rustls::{ClientConfig, ClientConnection, StreamOwned};
 use slotcast_wire::args::OwnedArgs;
 
 use crate::client::failure::{Failure, first_error};
-use crate::client::reply::{bulk_head, first_reply, printable};
+use crate::client::reply::{bulk_head, first_reply};
+use crate::client::server_error::{ErrorKind, ServerError};
 use crate::client::target::{Address, Target};
 
 /// The usual longest wait for a connection, or for further bytes of a reply.
@@ -45,26 +46,23 @@ pub struct Connection {
 
 impl Connection {
     /// Connects to the target, or to another node of its cluster.
-    pub fn open(address: &Address, target: &Target, patience: Duration) -> Result<Self, String> {
-        let stream: io::Result<Box<dyn Stream>> = match &target.tls {
-            None => connect(address, patience).map(|socket| Box::new(socket) as Box<dyn Stream>),
+    pub fn open(address: &Address, target: &Target, patience: Duration) -> Result<Self, ServerError> {
+        let stream: Box<dyn Stream> = match &target.tls {
+            None => Box::new(connect(address, patience)?),
             Some(tls) => match secure(address, &target.address.host, tls, patience) {
                 // A cluster's nodes may share a certificate for the name in the URL, or each have one for its own address.
-                Err(error)
-                    if error.kind() == ErrorKind::InvalidData && address.host != target.address.host =>
-                {
-                    secure(address, &address.host, tls, patience)
+                Err(error) if error.kind == ErrorKind::Certificate && address.host != target.address.host => {
+                    secure(address, &address.host, tls, patience)?
                 }
-                secured => secured,
+                secured => secured?,
             },
         };
-        let mut connection =
-            Self { stream: stream.map_err(explain)?, received: Vec::new(), taken: 0, database: 0 };
+        let mut connection = Self { stream, received: Vec::new(), taken: 0, database: 0 };
         connection.log_in(target)?;
         Ok(connection)
     }
 
-    fn log_in(&mut self, Target { user, password, .. }: &Target) -> Result<(), String> {
+    fn log_in(&mut self, Target { user, password, .. }: &Target) -> Result<(), ServerError> {
         let mut words: Vec<&[u8]> = vec![b"AUTH"];
         words.extend(user.as_deref());
         if words.len() == 1 && password.is_none() {
@@ -73,23 +71,23 @@ impl Connection {
         words.push(password.as_deref().unwrap_or_default());
         match self.command(&words) {
             // REDISCLI_AUTH may be meant for another server; redis-cli goes on too.
-            Err(error) if error.contains("without any password configured") => Ok(()),
+            Err(error) if error.kind == ErrorKind::LoginNeedless => Ok(()),
             reply => reply.map(drop),
         }
     }
 
     /// Changes the longest wait for further bytes.
-    pub fn set_patience(&mut self, patience: Duration) -> Result<(), String> {
-        self.stream.socket().set_read_timeout(Some(patience)).map_err(explain)
+    pub fn set_patience(&mut self, patience: Duration) -> Result<(), ServerError> {
+        self.stream.socket().set_read_timeout(Some(patience)).map_err(ServerError::from)
     }
 
     /// Sends bytes as they are.
-    pub fn send(&mut self, bytes: &[u8]) -> Result<(), String> {
-        self.stream.write_all(bytes).and_then(|()| self.stream.flush()).map_err(explain)
+    pub fn send(&mut self, bytes: &[u8]) -> Result<(), ServerError> {
+        self.stream.write_all(bytes).and_then(|()| self.stream.flush()).map_err(ServerError::from)
     }
 
     /// The next reply, which may be an error reply.
-    pub fn reply(&mut self) -> Result<OwnedFrame, String> {
+    pub fn reply(&mut self) -> Result<OwnedFrame, ServerError> {
         loop {
             let decoded =
                 first_reply(&self.received[self.taken..]).map_err(|what| format!("it answers {what}"))?;
@@ -99,15 +97,15 @@ impl Connection {
             }
             if let Some((head, length @ READ_BYTES..)) = bulk_head(&self.received[self.taken..]) {
                 self.taken += head;
-                return self.long_string(length).map_err(explain);
+                return self.long_string(length).map_err(ServerError::from);
             }
             self.received.drain(..std::mem::take(&mut self.taken));
             let mut chunk = [0; READ_BYTES];
             match self.stream.read(&mut chunk) {
-                Ok(0) => return Err(explain(ErrorKind::UnexpectedEof.into())),
+                Ok(0) => return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into()),
                 Ok(count) => self.received.extend_from_slice(&chunk[..count]),
-                Err(error) if error.kind() == ErrorKind::Interrupted => {}
-                Err(error) => return Err(explain(error)),
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                Err(error) => return Err(error.into()),
             }
         }
     }
@@ -123,18 +121,19 @@ impl Connection {
     }
 
     /// The next reply, which must be no error.
-    pub fn result(&mut self) -> Result<OwnedFrame, String> {
-        match self.reply()? {
-            OwnedFrame::Error(error) if error.starts_with("NOAUTH") => {
-                Err("NOAUTH: it needs a password; set REDISCLI_AUTH, or put one into the URL".into())
+    pub fn result(&mut self) -> Result<OwnedFrame, ServerError> {
+        let reply = self.reply()?;
+        match ServerError::of(&reply) {
+            Some(error) if error.kind == ErrorKind::LoginNeeded => {
+                Err(error.reworded("NOAUTH: it needs a password; set REDISCLI_AUTH, or put one into the URL"))
             }
-            OwnedFrame::Error(error) => Err(printable(error.as_bytes())),
-            reply => Ok(reply),
+            Some(error) => Err(error),
+            None => Ok(reply),
         }
     }
 
     /// One request, whose reply must be no error.
-    pub fn command<T: AsRef<[u8]>>(&mut self, words: &[T]) -> Result<OwnedFrame, String> {
+    pub fn command<T: AsRef<[u8]>>(&mut self, words: &[T]) -> Result<OwnedFrame, ServerError> {
         self.send(words.iter().collect::<OwnedArgs>().encoded())?;
         self.result()
     }
@@ -185,24 +184,12 @@ fn secure(
     name: &str,
     config: &Arc<ClientConfig>,
     patience: Duration,
-) -> io::Result<Box<dyn Stream>> {
+) -> Result<Box<dyn Stream>, ServerError> {
     let name = ServerName::try_from(name.to_owned()).map_err(io::Error::other)?;
     let mut tls = ClientConnection::new(config.clone(), name).map_err(io::Error::other)?;
     let mut socket = connect(address, patience)?;
     while tls.is_handshaking() {
-        tls.complete_io(&mut socket).map_err(|error| {
-            let kind = if error.kind() == ErrorKind::InvalidData { error.kind() } else { ErrorKind::Other };
-            io::Error::new(kind, format!("TLS: {}", explain(error)))
-        })?;
+        tls.complete_io(&mut socket).map_err(|error| ServerError::from(error).about("TLS"))?;
     }
     Ok(Box::new(StreamOwned::new(tls, socket)))
-}
-
-/// A socket's error in words for people.
-pub fn explain(error: io::Error) -> String {
-    match error.kind() {
-        ErrorKind::WouldBlock | ErrorKind::TimedOut => "it does not answer in time".into(),
-        ErrorKind::UnexpectedEof => "it has closed the connection".into(),
-        _ => error.to_string(),
-    }
 }

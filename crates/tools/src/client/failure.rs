@@ -1,59 +1,65 @@
 //! Whether a request that has failed is worth another attempt.
 
+use std::fmt::Display;
+
 use redis_protocol::resp2::types::OwnedFrame;
 use slotcast_keyspace::rdb::unfit::Unfit;
 
-use crate::client::reply::printable;
+use crate::client::server_error::ServerError;
 
-/// Codes of errors after which a request may be sent again.
-const AGAIN: [&str; 8] =
-    ["MOVED", "ASK", "TRYAGAIN", "CLUSTERDOWN", "LOADING", "UNCERTAIN", "MASTERDOWN", "BUSY"];
-
-/// Why something was not done, in words for people.
+/// Why something was not done.
 #[derive(Debug)]
 pub enum Failure {
     /// Slots or leaderships have moved, or a node is gone; another attempt may succeed.
-    Passing(String),
+    Passing(ServerError),
     /// Another attempt would end the same.
-    Lasting(String),
+    Lasting(ServerError),
 }
 
-/// Whether an error reply is one of a failover, a slot move or a start.
-pub fn is_passing(error: &str) -> bool {
-    AGAIN.contains(&error.split(' ').next().unwrap_or_default())
+impl Failure {
+    /// A passing failure in the tool's own words.
+    pub fn passing(why: impl Into<String>) -> Self {
+        Self::Passing(why.into().into())
+    }
+
+    /// A lasting failure in the tool's own words.
+    pub fn lasting(why: impl Into<String>) -> Self {
+        Self::Lasting(why.into().into())
+    }
+
+    /// Puts the server, key or command that the failure concerns before its text.
+    pub fn about(self, subject: impl Display) -> Self {
+        match self {
+            Self::Passing(why) => Self::Passing(why.about(subject)),
+            Self::Lasting(why) => Self::Lasting(why.about(subject)),
+        }
+    }
 }
 
 /// Fails with the first error among these replies.
 pub fn first_error(replies: &[OwnedFrame]) -> Result<(), Failure> {
-    replies.iter().try_for_each(|reply| match reply {
-        OwnedFrame::Error(error) if is_passing(error) => Err(Failure::Passing(printable(error.as_bytes()))),
-        OwnedFrame::Error(error) => Err(Failure::Lasting(printable(error.as_bytes()))),
-        _ => Ok(()),
-    })
+    match replies.iter().find_map(ServerError::of) {
+        Some(error) if error.kind.is_passing() => Err(Failure::Passing(error)),
+        Some(error) => Err(Failure::Lasting(error)),
+        None => Ok(()),
+    }
 }
 
-/// Adds the likely cause to the error with which a server has refused a document or a filter, whole or in parts.
-pub fn with_missing_module(error: String) -> String {
-    let signs = ["unknown command 'JSON.", "unknown command 'BF."];
-    // slotcast gives a reason behind these words, and needs no module.
-    match error.ends_with("ERR Bad data format") || signs.iter().any(|sign| error.contains(sign)) {
-        true => format!(
-            "{}. The target may lack the key's type: a JSON document needs a JSON module there, and a Bloom \
-             filter Redis's Bloom module",
-            error.split(", with args beginning").next().unwrap_or_default()
-        ),
-        false => error,
+impl From<Failure> for ServerError {
+    fn from(failure: Failure) -> Self {
+        let (Failure::Passing(why) | Failure::Lasting(why)) = failure;
+        why
     }
 }
 
 impl From<Failure> for String {
-    fn from((Failure::Passing(why) | Failure::Lasting(why)): Failure) -> Self {
-        why
+    fn from(failure: Failure) -> Self {
+        ServerError::from(failure).into()
     }
 }
 
 impl From<Unfit> for Failure {
     fn from(why: Unfit) -> Self {
-        Failure::Lasting(format!("its file: {why}"))
+        Failure::lasting(format!("its file: {why}"))
     }
 }

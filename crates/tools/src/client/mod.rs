@@ -9,6 +9,7 @@ pub mod listing;
 pub mod nodes;
 pub mod reply;
 pub mod sentinel;
+pub mod server_error;
 pub mod target;
 mod tls;
 pub mod transfer;

@@ -12,6 +12,7 @@ use crate::client::connection::{Connection, PATIENCE};
 use crate::client::failure::Failure;
 use crate::client::reply::{bytes, elements, field, printable, setting};
 use crate::client::sentinel;
+use crate::client::server_error::{ErrorKind, ServerError};
 use crate::client::target::{Address, Target};
 
 /// How long after its first failure something is tried again, for a failover or a move to end.
@@ -51,13 +52,8 @@ fn listed_node(node: &OwnedFrame, asked: &Address) -> Option<Address> {
     Some(Address { host, port: u16::try_from(*port).ok()? })
 }
 
-/// Whether an error says that a server is not part of a cluster, or not at this port.
-pub fn is_no_cluster(error: &str) -> bool {
-    error.contains("cluster support disabled")
-}
-
 /// Finds the master of a server that is no cluster.
-pub type Finder = Arc<dyn Fn() -> Result<Address, String> + Send + Sync>;
+pub type Finder = Arc<dyn Fn() -> Result<Address, ServerError> + Send + Sync>;
 
 /// All nodes that a target leads to.
 pub struct Nodes {
@@ -78,7 +74,7 @@ pub struct Nodes {
 
 impl Nodes {
     /// Asks one of them.
-    pub fn ask(target: Target) -> Result<Self, String> {
+    pub fn ask(target: Target) -> Result<Self, ServerError> {
         let mut nodes = Self { retry_for: RETRY_FOR, ..Self::only(target, PATIENCE) };
         nodes.refresh()?;
         if nodes.is_cluster() {
@@ -88,7 +84,7 @@ impl Nodes {
     }
 
     /// The one master that the finder names, now and after each failure.
-    pub fn found_by(target: Target, finder: Finder) -> Result<Self, String> {
+    pub fn found_by(target: Target, finder: Finder) -> Result<Self, ServerError> {
         Ok(Self {
             entry: finder()?,
             finder: Some(finder),
@@ -196,9 +192,9 @@ impl Nodes {
         mut attempt: impl FnMut(&mut Connection) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
         self.retrying(|nodes| {
-            let unserved = || Failure::Passing(format!("no node serves slot {slot}"));
+            let unserved = || Failure::passing(format!("no node serves slot {slot}"));
             let address = nodes.of(slot).cloned().ok_or_else(unserved)?;
-            let node = nodes.node(&address).map_err(|why| Failure::Passing(format!("{address}: {why}")))?;
+            let node = nodes.node(&address).map_err(|why| Failure::Passing(why.about(&address)))?;
             node.select(database).and_then(|()| attempt(node)).inspect_err(|_| nodes.forget(&address))
         })
     }
@@ -225,7 +221,7 @@ impl Nodes {
     }
 
     /// The connection to one of them.
-    pub fn node(&mut self, address: &Address) -> Result<&mut Connection, String> {
+    pub fn node(&mut self, address: &Address) -> Result<&mut Connection, ServerError> {
         Ok(match self.open.entry(address.clone()) {
             Entry::Occupied(open) => open.into_mut(),
             Entry::Vacant(place) => place.insert(Connection::open(address, &self.target, self.patience)?),
@@ -233,15 +229,19 @@ impl Nodes {
     }
 
     /// One request on a new connection to any node: an older one may have been idle for too long. An error names the node.
-    pub fn command<T: AsRef<[u8]>>(&self, words: &[T]) -> Result<OwnedFrame, String> {
+    pub fn command<T: AsRef<[u8]>>(&self, words: &[T]) -> Result<OwnedFrame, ServerError> {
         self.command_at(&self.entry, words)
     }
 
     /// The same to this node.
-    pub fn command_at<T: AsRef<[u8]>>(&self, address: &Address, words: &[T]) -> Result<OwnedFrame, String> {
+    pub fn command_at<T: AsRef<[u8]>>(
+        &self,
+        address: &Address,
+        words: &[T],
+    ) -> Result<OwnedFrame, ServerError> {
         let reply =
             Connection::open(address, &self.target, PATIENCE).and_then(|mut node| node.command(words));
-        reply.map_err(|error| format!("{address}: {error}"))
+        reply.map_err(|error| error.about(address))
     }
 
     /// Its connection is of no more use.
@@ -250,14 +250,14 @@ impl Nodes {
     }
 
     /// Asks again who serves what: the one that was asked first, or another that was known.
-    pub fn refresh(&mut self) -> Result<(), String> {
+    pub fn refresh(&mut self) -> Result<(), ServerError> {
         if let Some(finder) = &self.finder {
             self.entry = finder()?;
             return Ok(());
         }
         let mut addresses = self.seeds.clone();
         addresses.extend(self.masters().into_iter().filter(|master| !self.seeds.contains(master)));
-        let mut why = String::new();
+        let mut why = ServerError::from("no node is known");
         for address in addresses {
             match self.layout(&address) {
                 Ok(layout) => {
@@ -268,19 +268,19 @@ impl Nodes {
                     self.forget(&address);
                     // One that is silent would take all patience each time.
                     self.seeds.sort_by_key(|seed| *seed == address);
-                    why = format!("{address}: {error}");
+                    why = error.about(address);
                 }
             }
         }
         Err(why)
     }
 
-    fn layout(&mut self, address: &Address) -> Result<(Address, SlotMap), String> {
+    fn layout(&mut self, address: &Address) -> Result<(Address, SlotMap), ServerError> {
         let node = self.node(address)?;
         match node.command(&["CLUSTER", "SLOTS"]) {
             Ok(reply) => Ok((address.clone(), slot_map(&reply, address))),
-            Err(error) if is_no_cluster(&error) => Ok((address.clone(), Vec::new())),
-            Err(error) if error.contains("unknown command") => {
+            Err(error) if error.kind == ErrorKind::NoCluster => Ok((address.clone(), Vec::new())),
+            Err(error) if error.kind == ErrorKind::UnknownCommand => {
                 Ok((sentinel::only_master(node).ok_or(error)?, Vec::new()))
             }
             Err(error) => Err(error),

@@ -1,5 +1,7 @@
 //! Another server's replies (RESP2), decoded by the `redis-protocol` crate within limits that the crate does not have.
 
+use std::borrow::Cow;
+
 use redis_protocol::resp2::decode::decode;
 use redis_protocol::resp2::types::OwnedFrame;
 
@@ -10,10 +12,7 @@ const MAX_DEPTH: usize = 16;
 
 /// The reply that `bytes` begin with, and its length; `None`: more bytes are needed.
 pub fn first_reply(bytes: &[u8]) -> Result<Option<(OwnedFrame, usize)>, String> {
-    if is_too_deep(bytes) {
-        return Err(format!("more than {MAX_DEPTH} arrays inside each other"));
-    }
-    match decode(bytes) {
+    match decode(&decodable(bytes)?) {
         Ok(None) if bytes.len() > MAX_BYTES => Err("a reply of more than 2 GB".into()),
         Ok(decoded) => Ok(decoded),
         Err(_) => Err("something that is not the Redis protocol".into()),
@@ -27,15 +26,27 @@ pub fn bulk_head(bytes: &[u8]) -> Option<(usize, usize)> {
     (bytes[1 + digits..].starts_with(b"\r\n") && length <= MAX_BYTES).then_some((digits + 3, length))
 }
 
-fn is_too_deep(mut rest: &[u8]) -> bool {
+/// Prepares the first reply for the decoder, which recurses, and which takes only errors that are UTF-8. An error may quote a binary
+/// argument; its bytes beyond ASCII then become question marks, so that the reply keeps its length.
+fn decodable(bytes: &[u8]) -> Result<Cow<'_, [u8]>, String> {
+    let mut prepared = Cow::Borrowed(bytes);
+    let mut rest = bytes;
     // Of each open array, the elements that are still to come.
     let mut missing: Vec<usize> = Vec::new();
     while let Some(end) = rest.windows(2).position(|pair| pair == b"\r\n") {
         let (line, after) = (&rest[..end], &rest[end + 2..]);
         let count = line.get(1..).and_then(|digits| std::str::from_utf8(digits).ok()?.parse::<isize>().ok());
+        if line.starts_with(b"-") && std::str::from_utf8(line).is_err() {
+            let start = bytes.len() - rest.len();
+            for byte in prepared.to_mut()[start..start + end].iter_mut().filter(|byte| !byte.is_ascii()) {
+                *byte = b'?';
+            }
+        }
         rest = after;
         match (line.first(), count.and_then(|count| usize::try_from(count).ok())) {
-            (Some(b'*'), Some(1..)) if missing.len() == MAX_DEPTH => return true,
+            (Some(b'*'), Some(1..)) if missing.len() == MAX_DEPTH => {
+                return Err(format!("more than {MAX_DEPTH} arrays inside each other"));
+            }
             (Some(b'*'), Some(count @ 1..)) => {
                 missing.push(count);
                 continue;
@@ -47,7 +58,7 @@ fn is_too_deep(mut rest: &[u8]) -> bool {
         let Some(count) = missing.last_mut() else { break };
         *count -= 1;
     }
-    false
+    Ok(prepared)
 }
 
 /// A string's bytes; empty for any other reply.
@@ -103,6 +114,13 @@ pub fn setting<T: std::str::FromStr>(reply: &OwnedFrame) -> Option<T> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_error_may_quote_any_bytes() {
+        let input = b"*2\r\n$2\r\n-\xe8\r\n-ERR '\xe8\x03'\r\n";
+        let expected = vec![OwnedFrame::BulkString(b"-\xe8".into()), OwnedFrame::Error("ERR '?\x03'".into())];
+        assert_eq!(first_reply(input), Ok(Some((OwnedFrame::Array(expected), input.len()))));
+    }
 
     #[test]
     fn nesting_is_limited_and_length_is_not() {

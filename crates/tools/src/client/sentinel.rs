@@ -4,6 +4,7 @@ use redis_protocol::resp2::types::OwnedFrame;
 
 use crate::client::connection::Connection;
 use crate::client::reply::{bytes, elements, printable};
+use crate::client::server_error::ServerError;
 use crate::client::target::Address;
 
 fn value(server: &OwnedFrame, name: &str) -> Option<String> {
@@ -23,7 +24,7 @@ pub fn only_master(node: &mut Connection) -> Option<Address> {
 }
 
 /// The wanted name if it has such a master, or else that of its only one.
-pub fn choose_master(node: &mut Connection, wanted: Option<&str>) -> Result<String, String> {
+pub fn choose_master(node: &mut Connection, wanted: Option<&str>) -> Result<String, ServerError> {
     if let Some(name) = wanted.filter(|name| master(node, name).is_ok()) {
         return Ok(name.into());
     }
@@ -33,16 +34,16 @@ pub fn choose_master(node: &mut Connection, wanted: Option<&str>) -> Result<Stri
     match &names[..] {
         [] => Err("this Sentinel watches no master; name another, or the master itself".into()),
         [only] if wanted.is_none_or(|name| name == only) => Ok(only.clone()),
-        _ => Err(format!("this Sentinel watches {}; choose one with --master-name", names.join(", "))),
+        _ => Err(format!("this Sentinel watches {}; choose one with --master-name", names.join(", ")).into()),
     }
 }
 
 /// Where the master of this name is now.
-pub fn master(node: &mut Connection, name: &str) -> Result<Address, String> {
+pub fn master(node: &mut Connection, name: &str) -> Result<Address, ServerError> {
     let reply = node.attempt(&["SENTINEL", "GET-MASTER-ADDR-BY-NAME", name])?;
     let word = |index| elements(&reply).get(index).map(|word| printable(bytes(word)));
     let address = || Some(Address { host: word(0)?.into(), port: word(1)?.parse().ok()? });
-    address().ok_or(format!("it knows no master {name}"))
+    address().ok_or(format!("it knows no master {name}").into())
 }
 
 /// The other Sentinels that watch this master, if it tells.

@@ -8,11 +8,12 @@ use std::time::{Duration, Instant};
 
 use redis_protocol::resp2::types::OwnedFrame;
 
-use crate::client::connection::{Connection, PATIENCE, explain};
+use crate::client::connection::{Connection, PATIENCE};
 use crate::client::failure::{Failure, first_error};
 use crate::client::listing::processes;
 use crate::client::nodes::{Nodes, RETRY_FOR, slot_map};
 use crate::client::reply::{bytes, field, printable, setting};
+use crate::client::server_error::{ErrorKind, ServerError};
 use crate::client::target::{Address, Target};
 
 /// Silence after which the other nodes are asked. It doubles, up to [`PATIENCE`], while the same leader keeps failing.
@@ -40,7 +41,7 @@ impl Clone for Leaders {
 
 impl Leaders {
     /// Finds the nodes from any port of one of them.
-    pub fn find(target: Target) -> Result<Self, String> {
+    pub fn find(target: Target) -> Result<Self, ServerError> {
         let nodes = Nodes::ask(target)?;
         // Only the standalone port of a cluster's node denies being a cluster and still knows its health.
         let is_standalone = !nodes.is_cluster() && nodes.command(&["CLUSTER", "HEALTH"]).is_ok();
@@ -73,7 +74,7 @@ impl Leaders {
                 }
             };
             if begun.elapsed() >= RETRY_FOR {
-                return Err(Failure::Passing(format!("{leader}: {why}")));
+                return Err(Failure::Passing(why.about(&leader)));
             }
             let has_timed_out = tried.elapsed() >= patience;
             self.members.sort_by_key(|member| *member == leader);
@@ -99,7 +100,7 @@ impl Leaders {
         let reply = loop {
             match node.reply() {
                 Err(why)
-                    if why == explain(std::io::ErrorKind::TimedOut.into())
+                    if why.kind == ErrorKind::TimedOut
                         && sent.elapsed() < PATIENCE
                         && self.leader(slot, Some(leader), patience).is_none_or(|named| named == *leader) => {
                 }
@@ -111,7 +112,7 @@ impl Leaders {
     }
 
     /// The caller puts it back once it has read the reply.
-    fn take_connection(&mut self, address: &Address, patience: Duration) -> Result<Connection, String> {
+    fn take_connection(&mut self, address: &Address, patience: Duration) -> Result<Connection, ServerError> {
         self.open.remove(address).map_or_else(|| Connection::open(address, &self.target, patience), Ok)
     }
 

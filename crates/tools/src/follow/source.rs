@@ -16,6 +16,7 @@ use crate::client::failure::Failure;
 use crate::client::nodes::{Nodes, SlotMap, listed_nodes, slot_map};
 use crate::client::reply::{field, lines, number, part};
 use crate::client::sentinel;
+use crate::client::server_error::{ErrorKind, ServerError};
 use crate::client::target::{Address, Target};
 use crate::follow::history::History;
 
@@ -81,14 +82,15 @@ impl Source {
         let contacts =
             Arc::new(Mutex::new(Contacts { addresses: vec![named.clone()], ..Contacts::default() }));
         let mut source = Self { login, kind: Kind::Single, masters: Vec::new(), contacts };
-        source.find_masters(options).map_err(|why| {
-            let why = why.strip_prefix(&format!("{named}: ")).unwrap_or(&why);
-            format!("the source {named}: {why}{}", login_remedy(why))
+        source.find_masters(options).map_err(|error| {
+            let text = error.to_string();
+            let why = text.strip_prefix(&format!("{named}: ")).unwrap_or(&text);
+            format!("the source {named}: {why}{}", login_remedy(error.kind))
         })?;
         Ok(source)
     }
 
-    fn find_masters(&mut self, options: &SentinelOptions) -> Result<(), String> {
+    fn find_masters(&mut self, options: &SentinelOptions) -> Result<(), ServerError> {
         let (mut node, login) = enter(&self.login, options)?;
         let mode = mode(&mut node)?;
         let mut announced = None;
@@ -108,14 +110,16 @@ impl Source {
                     return if self.masters.is_empty() { Err(none.into()) } else { Ok(()) };
                 }
                 Err(Failure::Lasting(_)) if mode.is_none() => {}
-                Err(Failure::Lasting(why)) => return Err(format!("{why}; its user needs +cluster|slots")),
+                Err(Failure::Lasting(why)) => {
+                    return Err(why.reworded(format!("{why}; its user needs +cluster|slots")));
+                }
                 Err(Failure::Passing(why)) => return Err(why),
             }
         }
         let whole = Master::new(vec![0..=SLOTS as u16 - 1], self.login.address.clone());
         let address = match (self.locate(&whole), announced) {
             // An import can be resumed in the middle of a failover.
-            (Err(Failure::Passing(why)), Some(address)) if login_remedy(&why).is_empty() => address,
+            (Err(Failure::Passing(why)), Some(address)) if login_remedy(why.kind).is_empty() => address,
             (located, _) => located?,
         };
         self.masters = vec![Master { address, ..whole }];
@@ -156,7 +160,7 @@ impl Source {
     }
 
     /// A client for its keys, which follows failovers.
-    pub fn nodes(&self) -> Result<Nodes, String> {
+    pub fn nodes(&self) -> Result<Nodes, ServerError> {
         match &self.masters[..] {
             [master] if !self.is_cluster() => {
                 let (source, master) = (self.clone(), master.clone());
@@ -200,14 +204,14 @@ impl Source {
                 .get(first)
                 .cloned()
                 .flatten()
-                .ok_or(format!("no node serves slot {first}"))
+                .ok_or(format!("no node serves slot {first}").into())
         })?;
         // Only the master's own view proves a reshard; another node's may be out of date.
         let own = found.node.attempt(&["CLUSTER", "SLOTS"]).map_err(|why| Failure::Passing(why.into()))?;
         match masters_of(&slot_map(&own, &found.address)) {
             now if now.iter().any(|other| other.slots == master.slots) => Ok(found),
-            now if now.is_empty() => Err(Failure::Passing(format!("{}: it knows no slots", found.address))),
-            _ => Err(Failure::Lasting(format!(
+            now if now.is_empty() => Err(Failure::passing(format!("{}: it knows no slots", found.address))),
+            _ => Err(Failure::lasting(format!(
                 "the source was resharded: no master has just the slots {} any more. Give the import up with --abort, \
                  and begin again once no slots move",
                 master.name
@@ -219,17 +223,18 @@ impl Source {
     fn named_master(
         &self,
         login: &Target,
-        ask: impl Fn(&mut Connection, &Address) -> Result<Address, String>,
+        ask: impl Fn(&mut Connection, &Address) -> Result<Address, ServerError>,
     ) -> Result<Visit, Failure> {
-        let (contacts, mut why) = (self.contacts.lock().addresses.clone(), String::new());
+        let contacts = self.contacts.lock().addresses.clone();
+        let mut why = ServerError::from("no server is known");
         for contact in contacts {
             let named =
                 Connection::open(&contact, login, ASK_PATIENCE).and_then(|mut node| ask(&mut node, &contact));
             let has_answered = named.is_ok();
-            let named = named.map_err(|why| format!("{contact}: {why}"));
+            let named = named.map_err(|why| why.about(&contact));
             why = match named.and_then(|address| Visit::to(address, &self.login)) {
                 Ok(found) if found.master().is_none() => return Ok(found),
-                Ok(found) => format!("{}: it is a replica just now", found.address),
+                Ok(found) => format!("{}: it is a replica just now", found.address).into(),
                 Err(why) => why,
             };
             self.contacts.lock().addresses.sort_by_key(|address| *address == contact);
@@ -241,7 +246,7 @@ impl Source {
     }
 
     /// The last master, the server that it now replicates, or, if it is gone, the replica that was promoted in its place.
-    fn single_master(&self) -> Result<Visit, String> {
+    fn single_master(&self) -> Result<Visit, ServerError> {
         let (contacts, id) = {
             let known = self.contacts.lock();
             (known.addresses.clone(), known.replication_id.clone())
@@ -265,14 +270,15 @@ impl Source {
         Ok(found)
     }
 
-    fn master_above(&self, start: &Address) -> Result<Visit, String> {
+    fn master_above(&self, start: &Address) -> Result<Visit, ServerError> {
         let mut found = Visit::to(start.clone(), &self.login)?;
         for _ in 0..MAX_CHAIN {
             let Some(master) = found.master() else { return Ok(found) };
-            found = Visit::to(master, &self.login)
-                .map_err(|why| format!("{start}: it is a replica, and the import needs its master {why}"))?;
+            found = Visit::to(master, &self.login).map_err(|why| {
+                why.reworded(format!("{start}: it is a replica, and the import needs its master {why}"))
+            })?;
         }
-        Err(format!("{start}: it is a replica of replicas; name the master"))
+        Err(format!("{start}: it is a replica of replicas; name the master").into())
     }
 
     fn learn(&self, addresses: Vec<Address>) {
@@ -294,8 +300,8 @@ struct Visit {
 }
 
 impl Visit {
-    fn to(address: Address, login: &Target) -> Result<Self, String> {
-        let failed = |why: String| format!("{address}: {why}");
+    fn to(address: Address, login: &Target) -> Result<Self, ServerError> {
+        let failed = |why: ServerError| why.about(&address);
         let mut node = Connection::open(&address, login, ASK_PATIENCE).map_err(failed)?;
         let report = section(&mut node, "replication").map_err(failed)?;
         Ok(Self { address, node, report })
@@ -317,30 +323,14 @@ impl Visit {
 }
 
 /// A section of INFO; empty if INFO is forbidden, which the checks report with all else.
-fn section(node: &mut Connection, name: &str) -> Result<OwnedFrame, String> {
+fn section(node: &mut Connection, name: &str) -> Result<OwnedFrame, ServerError> {
     match node.attempt(&["INFO", name]) {
-        Err(Failure::Lasting(why)) if is_forbidden(&why) => Ok(OwnedFrame::Null),
+        Err(Failure::Lasting(why)) if why.kind.is_forbidden() => Ok(OwnedFrame::Null),
         reply => Ok(reply?),
     }
 }
 
-/// Whether an error says that the user may not use a command, or that the server has none of that name.
-fn is_forbidden(error: &str) -> bool {
-    let error = error.to_lowercase();
-    [
-        "noperm",
-        "unknown command",
-        "unknown subcommand",
-        "not allowed",
-        "unsupported",
-        "not supported",
-        "disabled",
-    ]
-    .iter()
-    .any(|words| error.contains(words))
-}
-
-fn mode(node: &mut Connection) -> Result<Option<String>, String> {
+fn mode(node: &mut Connection) -> Result<Option<String>, ServerError> {
     let report = section(node, "server")?;
     Ok(field(&report, "redis_mode").or_else(|| field(&report, "server_mode")).or_else(|| {
         // A Sentinel's user often has no right to INFO.
@@ -349,7 +339,7 @@ fn mode(node: &mut Connection) -> Result<Option<String>, String> {
 }
 
 /// Logs in at the named server, and returns the login that it took.
-fn enter(login: &Target, options: &SentinelOptions) -> Result<(Connection, Target), String> {
+fn enter(login: &Target, options: &SentinelOptions) -> Result<(Connection, Target), ServerError> {
     let open =
         |login: Target| Connection::open(&login.address, &login, ASK_PATIENCE).map(|node| (node, login));
     let own = Target { user: options.user.clone(), password: options.password.clone(), ..login.clone() };
@@ -361,16 +351,17 @@ fn enter(login: &Target, options: &SentinelOptions) -> Result<(Connection, Targe
         return as_sentinel().map_or_else(|| open(login.clone()), Ok);
     }
     // A Sentinel without a password does not know the master's users.
-    open(login.clone()).or_else(|why| why.starts_with("WRONGPASS").then(as_sentinel).flatten().ok_or(why))
+    open(login.clone())
+        .or_else(|why| (why.kind == ErrorKind::LoginWrong).then(as_sentinel).flatten().ok_or(why))
 }
 
-fn login_remedy(why: &str) -> &'static str {
-    if why.contains("NOAUTH") || why.contains("WRONGPASS") {
+fn login_remedy(kind: ErrorKind) -> &'static str {
+    if kind.is_login() {
         " Its login comes from its URL, or from --source-user and SLOTCAST_SOURCE_AUTH; a Sentinel's own from \
          --sentinel-user and SLOTCAST_SENTINEL_AUTH"
-    } else if why.to_lowercase().contains("certificate") {
+    } else if kind == ErrorKind::Certificate {
         "; see --source-tls-ca-cert-file, --source-tls-cert-file and --source-tls-key-file"
-    } else if why.contains("closed the connection") || why.contains("reset by peer") {
+    } else if kind == ErrorKind::Closed {
         "; a port with TLS needs rediss://, and perhaps --source-tls-cert-file"
     } else {
         ""

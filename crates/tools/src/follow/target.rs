@@ -7,6 +7,7 @@ use slotcast_wire::args::OwnedArgs;
 
 use crate::client::failure::Failure;
 use crate::client::reply::{bytes, elements, printable, setting};
+use crate::client::server_error::{ErrorKind, ServerError};
 use crate::client::target::Target;
 use crate::follow::leaders::Leaders;
 use crate::follow::shards::Shards;
@@ -20,17 +21,30 @@ const EXCESS_BYTES: usize = 1020 << 10;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ImportError {
     /// It has no IMPORT: a Redis, or an earlier release.
-    Unsupported(String),
+    Unsupported(ServerError),
     /// The import was ended or aborted, or has never begun.
-    NoImport(String),
+    NoImport(ServerError),
     /// A request has failed, so the import can only be aborted.
-    Broken(String),
+    Broken(ServerError),
     /// It is at `maxmemory`, and has applied nothing of the batch.
-    Full(String),
+    Full(ServerError),
     /// No leader has answered in time. The outcome is not known.
-    Unreachable(String),
+    Unreachable(ServerError),
     /// Any other refusal.
-    Refused(String),
+    Refused(ServerError),
+}
+
+impl ImportError {
+    /// The kind of the target's own error.
+    pub fn kind(&self) -> ErrorKind {
+        let (Self::Unsupported(why)
+        | Self::NoImport(why)
+        | Self::Broken(why)
+        | Self::Full(why)
+        | Self::Unreachable(why)
+        | Self::Refused(why)) = self;
+        why.kind
+    }
 }
 
 impl fmt::Display for ImportError {
@@ -57,10 +71,10 @@ impl From<Failure> for ImportError {
     fn from(failure: Failure) -> Self {
         match failure {
             Failure::Passing(why) => Self::Unreachable(why),
-            Failure::Lasting(why) if why.starts_with("NOIMPORT") => Self::NoImport(why),
-            Failure::Lasting(why) if why.starts_with("IMPORTBROKEN") => Self::Broken(why),
-            Failure::Lasting(why) if why.starts_with("OOM") => Self::Full(why),
-            Failure::Lasting(why) if why.starts_with("ERR unknown command") => Self::Unsupported(why),
+            Failure::Lasting(why) if why.kind == ErrorKind::NoImport => Self::NoImport(why),
+            Failure::Lasting(why) if why.kind == ErrorKind::ImportBroken => Self::Broken(why),
+            Failure::Lasting(why) if why.kind == ErrorKind::OutOfMemory => Self::Full(why),
+            Failure::Lasting(why) if why.kind == ErrorKind::UnknownCommand => Self::Unsupported(why),
             Failure::Lasting(why) => Self::Refused(why),
         }
     }
@@ -199,7 +213,7 @@ impl Importer {
     pub fn end(&mut self, id: &str) -> Result<(), ImportError> {
         // A shard that has ended could not be aborted with the broken one.
         match self.statuses()?.into_iter().find(|status| status.state == State::Broken) {
-            Some(broken) => Err(ImportError::Broken(broken.error)),
+            Some(broken) => Err(ImportError::Broken(broken.error.into())),
             None => self.tell_all("END", id),
         }
     }
@@ -244,7 +258,7 @@ impl Importer {
                 "proto-max-bulk-len is {limit}, too little for a write that cannot be divided. Raise it to {}mb on all \
                  nodes, and run this again",
                 length.div_ceil(1 << 20)
-            ))),
+            ).into())),
             _ => Ok(()),
         }
     }

@@ -23,6 +23,7 @@ use tracing::{info, warn};
 
 use crate::client::failure::Failure;
 use crate::client::nodes::Nodes;
+use crate::client::server_error::ErrorKind;
 use crate::client::target::Target;
 use crate::import::checked::{Checked, each_key, libraries};
 use crate::import::recount::recount;
@@ -125,16 +126,16 @@ fn send_libraries(files: &[Checked], nodes: &mut Nodes, replace: bool) -> Result
         nodes.retrying(|nodes| {
             let masters = nodes.masters();
             if masters.is_empty() {
-                return Err(Failure::Passing(format!("{}: its cluster serves no slots yet", nodes.entry())));
+                return Err(Failure::passing(format!("{}: its cluster serves no slots yet", nodes.entry())));
             }
             for master in masters {
                 match nodes.node(&master).map_err(Failure::Passing).and_then(|node| node.attempt(&words)) {
                     Ok(_) => is_new = true,
-                    Err(Failure::Lasting(why)) if why.contains("already exists") => {}
-                    Err(Failure::Lasting(why)) => return Err(Failure::Lasting(format!("{master}: {why}"))),
+                    Err(Failure::Lasting(why)) if why.kind == ErrorKind::Exists => {}
+                    Err(Failure::Lasting(why)) => return Err(Failure::Lasting(why.about(&master))),
                     Err(Failure::Passing(why)) => {
                         nodes.forget(&master);
-                        return Err(Failure::Passing(format!("{master}: {why}")));
+                        return Err(Failure::Passing(why.about(&master)));
                     }
                 }
             }

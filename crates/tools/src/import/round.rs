@@ -6,9 +6,9 @@ use redis_protocol::resp2::types::OwnedFrame;
 use slotcast_wire::args::OwnedArgs;
 use slotcast_wire::slot::slot_of;
 
-use crate::client::failure::{Failure, is_passing};
+use crate::client::failure::Failure;
 use crate::client::nodes::Nodes;
-use crate::client::reply::printable;
+use crate::client::server_error::{ErrorKind, ServerError};
 use crate::client::target::Address;
 
 /// A round ends with the request that gives it so many bytes or requests.
@@ -83,12 +83,14 @@ fn try_once<T>(
     for ((address, requests), mut lost) in parts.into_iter().zip(errors) {
         for mut request in requests {
             match lost.clone().map_or_else(|| nodes.node(&address).and_then(|node| node.reply()), Err) {
-                Ok(OwnedFrame::Error(error)) if is_passing(&error) => {
-                    why = printable(error.as_bytes());
-                    request.is_repeat |= error.starts_with("UNCERTAIN");
-                    left.push(request);
-                }
-                Ok(reply) => answered.push((request, reply)),
+                Ok(reply) => match ServerError::of(&reply) {
+                    Some(error) if error.kind.is_passing() => {
+                        why = error.to_string();
+                        request.is_repeat |= error.kind == ErrorKind::Uncertain;
+                        left.push(request);
+                    }
+                    _ => answered.push((request, reply)),
+                },
                 Err(error) => {
                     nodes.forget(&address);
                     why = format!("{address}: {error}");
@@ -100,7 +102,7 @@ fn try_once<T>(
     }
     match left.len() {
         0 => Ok(()),
-        count => Err(Failure::Passing(format!("{count} keys are not taken: {why}"))),
+        count => Err(Failure::passing(format!("{count} keys are not taken: {why}"))),
     }
 }
 
@@ -109,7 +111,7 @@ fn give<T>(
     address: &Address,
     database: u64,
     requests: &[Request<T>],
-) -> Result<(), String> {
+) -> Result<(), ServerError> {
     let node = nodes.node(address)?;
     node.select(database)?;
     node.send(&Vec::from_iter(requests.iter().map(|request| request.words.encoded())).concat())

@@ -6,11 +6,12 @@ use slotcast_keyspace::rdb::payload::is_of_module;
 use slotcast_keyspace::reclaim::uses::Past;
 use slotcast_wire::slot::slot_of;
 
-use crate::client::failure::{Failure, with_missing_module};
+use crate::client::failure::Failure;
 use crate::client::large;
 use crate::client::large::staging::{Destination, Expiry, Outcome};
 use crate::client::nodes::Nodes;
-use crate::client::reply::{bytes, field, printable, setting};
+use crate::client::reply::{bytes, field, setting};
+use crate::client::server_error::{ErrorKind, ServerError};
 use crate::import::checked::Outgoing;
 use crate::import::round::{Request, Round};
 use crate::import::tally::{Positions, Tally};
@@ -76,7 +77,7 @@ impl<'a> Sender<'a> {
             // One RESTORE needs no further rights, and no room beside the value that it replaces.
             Err(Failure::Lasting(why)) => match self.payload_within_limit(key) {
                 Some(payload) => self.send_instead(position, key, &payload, &why)?,
-                None => self.refuse(name, &with_missing_module(why))?,
+                None => self.refuse(name, &why.with_missing_module().to_string())?,
             },
         }
         Ok(())
@@ -94,7 +95,7 @@ impl<'a> Sender<'a> {
         position: usize,
         key: &Outgoing<'_>,
         payload: &[u8],
-        why: &str,
+        why: &ServerError,
     ) -> Result<(), String> {
         self.flush()?;
         let before = self.refusals.len();
@@ -125,17 +126,19 @@ impl<'a> Sender<'a> {
     pub fn flush(&mut self) -> Result<(), String> {
         for (request, reply) in self.round.send(self.nodes)? {
             let name = request.words.as_args().at(1);
-            match reply {
-                OwnedFrame::SimpleString(_) => self.count(request.tag, Outcome::Restored),
-                OwnedFrame::Error(error) if error.starts_with("BUSYKEY") => {
+            match ServerError::of(&reply) {
+                None if matches!(reply, OwnedFrame::SimpleString(_)) => {
+                    self.count(request.tag, Outcome::Restored)
+                }
+                Some(error) if error.kind == ErrorKind::Exists => {
                     let is_ours = request.is_repeat && self.has_arrived(&request)?;
                     self.count(request.tag, if is_ours { Outcome::Restored } else { Outcome::Kept });
                 }
-                OwnedFrame::Error(error) if is_of_module(request.words.as_args().at(3)) => {
-                    self.refuse(name, &with_missing_module(printable(error.as_bytes())))?;
+                Some(error) if is_of_module(request.words.as_args().at(3)) => {
+                    self.refuse(name, &error.with_missing_module().to_string())?;
                 }
-                OwnedFrame::Error(error) => self.refuse(name, &printable(error.as_bytes()))?,
-                _ => self.refuse(name, "an unknown reply")?,
+                Some(error) => self.refuse(name, &error.to_string())?,
+                None => self.refuse(name, "an unknown reply")?,
             }
         }
         Ok(())
@@ -148,7 +151,7 @@ impl<'a> Sender<'a> {
             .nodes
             .at_slot(request.database, slot_of(words.at(1)), |node| node.attempt(&[b"DUMP", words.at(1)]));
         match dumped {
-            Err(Failure::Passing(why)) => Err(why),
+            Err(Failure::Passing(why)) => Err(why.into()),
             dumped => Ok(dumped.is_ok_and(|payload| bytes(&payload) == words.at(3))),
         }
     }

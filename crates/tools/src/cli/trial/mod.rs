@@ -155,7 +155,7 @@ fn await_serving(nodes: &[Node], started: &mut [(&Node, Child)], probe: &Probe) 
         let refusing =
             || nodes.iter().find_map(|node| Some((node, probe.takes_writes(node, 2 * nodes.len()).err()?)));
         let Some((node, why)) = late.or_else(refusing) else { return Ok(()) };
-        if why.starts_with("NOAUTH") || why.starts_with("WRONGPASS") {
+        if why.kind.is_login() {
             return Err(format!("node {} refuses the login: set REDISCLI_AUTH to its password", node.number));
         }
         if since.elapsed() > START_TIMEOUT {

@@ -9,6 +9,7 @@ use crate::cli::trial::plan::{HOST, Plan};
 use crate::client::connection::Connection;
 use crate::client::nodes::slot_map;
 use crate::client::reply::{bytes, elements, field, printable};
+use crate::client::server_error::{ErrorKind, ServerError};
 use crate::client::target::{Address, Credentials, Target};
 
 /// The longest wait for a node on this machine; one that hangs must not hold up the questions to the others.
@@ -29,7 +30,7 @@ impl Probe {
     }
 
     /// Connects to a node.
-    pub fn connect(&self, node: &Node) -> Result<Connection, String> {
+    pub fn connect(&self, node: &Node) -> Result<Connection, ServerError> {
         Connection::open(&self.address(node.port), &self.0, PATIENCE)
     }
 
@@ -40,7 +41,7 @@ impl Probe {
     }
 
     /// `Ok`: the node sees a leader for every slot.
-    pub fn serves(&self, node: &Node) -> Result<(), String> {
+    pub fn serves(&self, node: &Node) -> Result<(), ServerError> {
         let mut connection = self.connect(node)?;
         let state = field(&connection.command(&["CLUSTER", "INFO"])?, "cluster_state");
         let slots = slot_map(&connection.command(&["CLUSTER", "SLOTS"])?, &self.address(node.port));
@@ -51,14 +52,14 @@ impl Probe {
     }
 
     /// `Ok`: keys of different shards can be written where this node sends a client.
-    pub fn takes_writes(&self, node: &Node, keys: usize) -> Result<(), String> {
+    pub fn takes_writes(&self, node: &Node, keys: usize) -> Result<(), ServerError> {
         let slots = slot_map(&self.connect(node)?.command(&["CLUSTER", "SLOTS"])?, &self.address(node.port));
         for key in (0..keys).map(|tag| format!("slotcast:up:{tag}")) {
             let master =
                 slots[usize::from(slot_of(key.as_bytes()))].as_ref().ok_or("not all slots are served")?;
             let mut master = Connection::open(&self.address(master.port), &self.0, PATIENCE)?;
             match master.command(&["SET", &key, "1", "EX", "60"]) {
-                Err(error) if error.starts_with("OOM") => {} // it serves, and somebody may want to make room
+                Err(error) if error.kind == ErrorKind::OutOfMemory => {} // it serves, and somebody may want to make room
                 written => drop(written?),
             }
             master.command(&["DEL", &key])?;
@@ -77,6 +78,7 @@ impl Probe {
         let master = Connection::open(&self.address(port), &anybody, PATIENCE).and_then(|mut sentinel| {
             sentinel.command(&["SENTINEL", "GET-MASTER-ADDR-BY-NAME", &name.unwrap_or_default()])
         });
-        master.map_or_else(|error| error.starts_with("NOAUTH"), |master| !elements(&master).is_empty())
+        master
+            .map_or_else(|error| error.kind == ErrorKind::LoginNeeded, |master| !elements(&master).is_empty())
     }
 }

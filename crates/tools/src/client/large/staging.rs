@@ -15,6 +15,7 @@ use crate::client::failure::{Failure, first_error};
 use crate::client::large::sink::Sink;
 use crate::client::nodes::Nodes;
 use crate::client::reply::{bytes, elements};
+use crate::client::server_error::ErrorKind;
 
 /// A batch ends with the command that gives it so many bytes or commands, so that it holds its shard up only briefly.
 const BATCH_BYTES: usize = 512 << 10;
@@ -187,7 +188,7 @@ impl<'a> Staging<'a> {
         self.batch.add(&[if self.to.replace { b"RENAME" } else { b"RENAMENX" }, key, self.to.name]);
         let reply = self.apply()?;
         match first_error(elements(&reply)) {
-            Err(Failure::Lasting(why)) if why.contains("no such key") => return Ok(Outcome::Expired),
+            Err(Failure::Lasting(why)) if why.kind == ErrorKind::NoSuchKey => return Ok(Outcome::Expired),
             checked => checked?,
         }
         let is_kept = match elements(&reply) {
@@ -237,7 +238,7 @@ impl Sink for Staging<'_> {
         let expected = OwnedFrame::Integer(length as i64 + i64::from(self.is_pinned));
         match self.ask(&[command.as_bytes(), &self.key.clone()])? == expected {
             true => Ok(()),
-            false => Err(Failure::Lasting(format!("the server has not kept its {length} elements"))),
+            false => Err(Failure::lasting(format!("the server has not kept its {length} elements"))),
         }
     }
 }

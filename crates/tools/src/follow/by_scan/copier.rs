@@ -35,7 +35,7 @@ impl Ends {
     /// Fails if the source uses a database that the target lacks.
     pub fn check_databases(&mut self) -> Result<(), Failure> {
         self.source.databases().iter().try_for_each(|database| match self.target.select(*database) {
-            Err(Failure::Lasting(why)) => Err(Failure::Lasting(format!(
+            Err(Failure::Lasting(why)) => Err(Failure::lasting(format!(
                 "the source has keys in database {database}, which the target lacks ({why}). It takes a single server with enough \
                  `databases`, or a slotcast cluster with one shard and a standalone-port"
             ))),
@@ -51,7 +51,7 @@ fn check_kept_keys(source: &Side, before: u64, now: u64) -> Result<(), Failure> 
     if before.saturating_sub(now) <= before / (2 * masters) {
         return Ok(());
     }
-    Err(Failure::Lasting(format!(
+    Err(Failure::lasting(format!(
         "THE SOURCE HAS LOST ITS KEYS: it has restarted empty or is another server, with {now} keys where there were {before}. \
          The target's keys were left alone; slotcast keeps them with --finish --source-lost. To begin again, --abort first"
     )))
@@ -287,7 +287,7 @@ impl<'a> Copier<'a> {
             };
             let unfit = |why| {
                 let key = key_label(database, name);
-                Failure::Lasting(format!(
+                Failure::lasting(format!(
                     "{key} cannot be copied: {why}. Remove it from the source, and run this again"
                 ))
             };

@@ -14,16 +14,15 @@ use slotcast_wire::args::OwnedArgs;
 use slotcast_wire::slot::slot_of;
 
 use crate::client::connection::Connection;
-use crate::client::failure::{Failure, first_error, with_missing_module};
+use crate::client::failure::{Failure, first_error};
 use crate::client::nodes::Nodes;
 use crate::client::reply::{bytes, elements, field, number, printable};
+use crate::client::server_error::{ErrorKind, ServerError};
 use crate::client::target::Address;
 use crate::follow::by_scan::requests::{in_slices, restore_request};
 use crate::follow::by_scan::sink::{BATCH_BYTES, CLAIM_ATTEMPTS, Mark, Sink, Standing, displaced};
 use crate::follow::keys::feed::UNKNOWN_ORIGIN;
-use crate::follow::keys::side::{
-    MARK_KEY, Name, Side, about, all_masters, connect, key_label, quoted, unserved,
-};
+use crate::follow::keys::side::{MARK_KEY, Name, Side, all_masters, connect, key_label, quoted, unserved};
 use crate::follow::target::Progress;
 
 const CLIENT_NAME: &str = "slotcast-follow-writer";
@@ -36,15 +35,15 @@ const FROM: &str = " from ";
 fn of_target(failure: Failure) -> Failure {
     match failure {
         // A master that was deposed says so.
-        Failure::Lasting(why) if why.contains("READONLY You") => of_target(Failure::Passing(why)),
-        Failure::Lasting(why) => about("the target", Failure::Lasting(with_missing_module(why))),
-        failure => about("the target", failure),
+        Failure::Lasting(why) if why.kind == ErrorKind::Replica => of_target(Failure::Passing(why)),
+        Failure::Lasting(why) => Failure::Lasting(why.with_missing_module()).about("the target"),
+        failure => failure.about("the target"),
     }
 }
 
 fn refuse_expiring_fields(database: u64, name: &[u8], content: &Content<'_>) -> Result<(), Failure> {
     content.each(|part| match part {
-        ValueRef::Collection(part) if part.is_dated() => Err(Failure::Lasting(format!(
+        ValueRef::Collection(part) if part.is_dated() => Err(Failure::lasting(format!(
             "{} has fields that expire, which the target cannot store. Take Redis 7.4 or Valkey 9 or later, \
              or remove the deadlines with HPERSIST",
             key_label(database, name)
@@ -94,7 +93,7 @@ impl Writer {
         self.node.send(&std::mem::take(&mut self.requests)).map_err(Failure::Passing)?;
         std::mem::take(&mut self.names).iter().try_for_each(|name| {
             let reply = self.node.reply().map_err(Failure::Passing)?;
-            first_error(&[reply]).map_err(|why| about(&key_label(self.database, name), why))
+            first_error(&[reply]).map_err(|why| why.about(&key_label(self.database, name)))
         })
     }
 
@@ -108,7 +107,7 @@ impl Writer {
             match self.node.reply().map_err(Failure::Passing)? {
                 reply if bytes(&reply) == b"PONG" => return Ok(()),
                 // The value has expired before it was renamed, and the old one must not stay.
-                OwnedFrame::Error(why) if why == "ERR no such key" => {
+                reply if ServerError::of(&reply).is_some_and(|error| error.kind == ErrorKind::NoSuchKey) => {
                     self.queue(name, &OwnedArgs::from_iter([b"UNLINK", name]))
                 }
                 reply => first_error(&[reply])?,
@@ -172,7 +171,7 @@ impl IntoRedis {
     /// Refuses if its import is closed, or is from a source that has neither one of these addresses nor this origin.
     pub fn admit(&mut self, aliases: &[String], origin: u64) -> Result<(), Failure> {
         if let closed @ (ABORTED | FINISHED) = &self.read_mark()?[..] {
-            return Err(Failure::Lasting(format!(
+            return Err(Failure::lasting(format!(
                 "the target has no open import: one was {} earlier, and clients may have written there since. To begin \
                  another, delete its key {} first",
                 printable(closed),
@@ -183,7 +182,7 @@ impl IntoRedis {
         if aliases.contains(&self.source) || origin != UNKNOWN_ORIGIN && origin == mark.origin {
             return Ok(());
         }
-        Err(Failure::Lasting(format!(
+        Err(Failure::lasting(format!(
             "the target is importing from another source, {}; name that one, or give its import up with --abort",
             printable(self.source.as_bytes())
         )))
@@ -306,7 +305,7 @@ impl Sink for IntoRedis {
             }
         });
         let sent = sent.and_then(|()| writer.send_slice(name, &slice));
-        sent.map_err(|why| of_target(about(&key_label(database, name), why)))
+        sent.map_err(|why| of_target(why.about(&key_label(database, name))))
     }
 
     fn remove(&mut self, database: u64, name: &[u8]) -> Result<(), Failure> {

@@ -19,8 +19,8 @@ pub const SOURCE: &str = "scan";
 /// Only a target that cannot be reached is worth another attempt.
 pub fn failure(error: ImportError) -> Failure {
     match error {
-        ImportError::Unreachable(_) => Failure::Passing(error.into()),
-        _ => Failure::Lasting(error.into()),
+        ImportError::Unreachable(_) => Failure::passing(error),
+        _ => Failure::lasting(error),
     }
 }
 

@@ -37,5 +37,5 @@ pub fn in_slices(
         failure = send(requests).err();
         failure.as_ref().map_or(Ok(()), |_| Err("it is not sent on".into()))
     });
-    sent.map_err(|why| failure.unwrap_or(Failure::Lasting(why)))
+    sent.map_err(|why| failure.unwrap_or(Failure::lasting(why)))
 }

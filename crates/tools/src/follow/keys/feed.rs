@@ -8,7 +8,7 @@ use crate::client::failure::Failure;
 use crate::client::target::Address;
 use crate::follow::keys::changes::Changes;
 use crate::follow::keys::invalidation_log::Cursor;
-use crate::follow::keys::side::{Side, about, all_masters};
+use crate::follow::keys::side::{Side, all_masters};
 use crate::follow::keys::tracking::Tracking;
 
 /// How often a Redis is asked for its masters. One that was deposed may live on, and report nothing.
@@ -41,8 +41,8 @@ impl Feed {
     /// Begins to listen.
     pub fn listen(source: &mut Side) -> Result<Self, Failure> {
         let listeners = match Self::listeners(source) {
-            Err(Failure::Lasting(why)) => Listeners::Refused(why),
-            listeners => listeners.map_err(|why| about(source.role, why))?,
+            Err(Failure::Lasting(why)) => Listeners::Refused(why.into()),
+            listeners => listeners.map_err(|why| why.about(source.role))?,
         };
         let origin = match &listeners {
             Listeners::Logs(cursors) => {
@@ -77,7 +77,7 @@ impl Feed {
         if self.refusal().is_some() && origin_of_masters(source)? != self.origin {
             return Err(Failure::Passing("the source has a new master".into()));
         }
-        self.poll_listeners(source).map_err(|why| about(source.role, why))
+        self.poll_listeners(source).map_err(|why| why.about(source.role))
     }
 
     fn poll_listeners(&mut self, Side { nodes, .. }: &mut Side) -> Result<(), Failure> {

@@ -21,6 +21,7 @@ impl Retries {
     /// Pauses if the failure is worth another attempt, and tells its cause unless that is the last one again.
     pub fn after(&mut self, failure: Failure, tell: impl FnOnce(&str)) -> Result<(), String> {
         let Failure::Passing(why) = failure else { return Err(failure.into()) };
+        let why = String::from(why);
         self.failed += 1;
         if self.since.get_or_insert_with(Instant::now).elapsed() > RETRY_FOR && self.failed >= MIN_ATTEMPTS {
             return Err(why);

@@ -14,6 +14,7 @@ use crate::client::connection::{Connection, PATIENCE};
 use crate::client::failure::{Failure, first_error};
 use crate::client::nodes::{Nodes, slot_map};
 use crate::client::reply::{bytes, elements, field, lines, number, part, printable};
+use crate::client::server_error::ErrorKind;
 use crate::client::target::Address;
 
 /// The one key that `--by-scan` keeps for itself in a Redis. It is neither copied nor compared.
@@ -60,18 +61,9 @@ pub fn key_label(database: u64, name: &[u8]) -> String {
     }
 }
 
-/// Says what a failure is about.
-pub fn about(subject: &str, failure: Failure) -> Failure {
-    match failure {
-        Failure::Passing(why) => Failure::Passing(format!("{subject}: {why}")),
-        Failure::Lasting(why) => Failure::Lasting(format!("{subject}: {why}")),
-    }
-}
-
 /// A connection that is never opened again unnoticed, unlike those that [`Nodes`] keeps.
 pub fn connect(nodes: &Nodes, address: &Address) -> Result<Connection, Failure> {
-    Connection::open(address, &nodes.target, PATIENCE)
-        .map_err(|why| Failure::Passing(format!("{address}: {why}")))
+    Connection::open(address, &nodes.target, PATIENCE).map_err(|why| Failure::Passing(why.about(&address)))
 }
 
 /// The masters, if each slot has one: the keys of another slot would look removed.
@@ -85,7 +77,7 @@ pub fn all_masters(nodes: &Nodes) -> Result<Vec<Address>, Failure> {
 
 /// The failure for a slot without a master.
 pub fn unserved(slot: u16) -> Failure {
-    Failure::Passing(format!("no node serves slot {slot}"))
+    Failure::passing(format!("no node serves slot {slot}"))
 }
 
 fn at_node<T>(
@@ -130,7 +122,7 @@ impl Side {
     /// Asks what kind of server it is.
     pub fn new(role: &'static str, mut nodes: Nodes) -> Result<Self, Failure> {
         let server =
-            nodes.at_slot(0, 0, |node| node.attempt(&["INFO", "server"])).map_err(|why| about(role, why))?;
+            nodes.at_slot(0, 0, |node| node.attempt(&["INFO", "server"])).map_err(|why| why.about(role))?;
         let time = number(&server, "server_time_usec")
             .map_or_else(|| Clock::System.machine(), |micros| micros / 1000);
         let clock = (time, Instant::now());
@@ -177,7 +169,7 @@ impl Side {
                 .map(|master| at_node(nodes, master, |node| node.attempt(words)))
                 .collect()
         });
-        replies.map_err(|why| about(self.role, why))
+        replies.map_err(|why| why.about(self.role))
     }
 
     /// The ids of its masters' processes, which change with a restart or a failover.
@@ -231,14 +223,14 @@ impl Side {
     /// The libraries of each master.
     pub fn libraries(&mut self) -> Result<Vec<Libraries>, Failure> {
         let dumps = match self.ask_masters(0, &["FUNCTION", "DUMP"]) {
-            Err(Failure::Lasting(why)) if why.contains("unknown command") => {
+            Err(Failure::Lasting(why)) if why.kind == ErrorKind::UnknownCommand => {
                 return Ok(vec![Libraries::new()]);
             }
             dumps => dumps?,
         };
         let read = |dump| match restore_libraries(bytes(dump), NEWEST) {
             Ok(texts) => Ok(texts.into_iter().map(|text| (library_name(&text), text)).collect()),
-            Err(_) => Err(Failure::Lasting(format!("{}: its functions cannot be read", self.role))),
+            Err(_) => Err(Failure::lasting(format!("{}: its functions cannot be read", self.role))),
         };
         dumps.iter().map(read).collect()
     }
@@ -249,7 +241,7 @@ impl Side {
         let nodes = self.serving(database);
         let masters = nodes
             .retrying(|nodes| nodes.refresh().map_err(Failure::Passing).and_then(|()| all_masters(nodes)));
-        let masters = if is_used { masters.map_err(|why| about(role, why))? } else { Vec::new() };
+        let masters = if is_used { masters.map_err(|why| why.about(role))? } else { Vec::new() };
         Ok(Scan {
             role,
             nodes: nodes.duplicate(),
@@ -342,7 +334,7 @@ impl Side {
         if reads_values {
             self.window = reads.window;
         }
-        reads.refusal.map_or(outcome.map_err(|why| about(self.role, why)), Err)
+        reads.refusal.map_or(outcome.map_err(|why| why.about(self.role)), Err)
     }
 }
 
@@ -401,7 +393,7 @@ impl Reads<'_> {
         for &at in &keys[..count] {
             let replies: Result<Vec<_>, _> = self.commands.iter().map(|_| node.reply()).collect();
             let replies = replies.map_err(Failure::Passing)?;
-            first_error(&replies).map_err(|why| about(&key_label(self.database, &self.names[at]), why))?;
+            first_error(&replies).map_err(|why| why.about(&key_label(self.database, &self.names[at])))?;
             received += bytes(&replies[0]).len();
             if let Err(refusal) = (self.take)(at, &replies) {
                 self.refusal = Some(refusal);
@@ -433,7 +425,7 @@ impl Scan {
     /// The next keys, which may be none; `None` at the end.
     pub fn page(&mut self) -> Result<Option<Vec<Name>>, Failure> {
         let Some(master) = self.masters.last().cloned() else { return Ok(None) };
-        self.page_of(&master).map(Some).map_err(|why| about(self.role, why))
+        self.page_of(&master).map(Some).map_err(|why| why.about(self.role))
     }
 
     fn page_of(&mut self, master: &Address) -> Result<Vec<Name>, Failure> {

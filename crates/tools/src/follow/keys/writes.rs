@@ -6,7 +6,7 @@ use slotcast_command::table;
 
 use crate::client::connection::{Connection, PATIENCE};
 use crate::client::failure::Failure;
-use crate::follow::keys::side::{Side, about};
+use crate::follow::keys::side::Side;
 use crate::follow::keys::tracking::calls;
 
 const REQUEST: [&str; 2] = ["INFO", "commandstats"];
@@ -43,7 +43,7 @@ impl Writes {
         let is_write = |name: &str| table::find(name.as_bytes()).is_some_and(|command| command.is_write());
         let mut reports = source.ask_masters(0, &REQUEST)?;
         for peer in &mut self.peers {
-            reports.push(peer.attempt(&REQUEST).map_err(|why| about(source.role, why))?);
+            reports.push(peer.attempt(&REQUEST).map_err(|why| why.about(source.role))?);
         }
         Ok(reports.iter().map(|report| calls(report, is_write)).fold(0, u64::wrapping_add))
     }

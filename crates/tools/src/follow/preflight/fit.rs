@@ -8,6 +8,7 @@ use redis_protocol::resp2::types::OwnedFrame;
 use crate::client::connection::{Connection, PATIENCE};
 use crate::client::nodes::Nodes;
 use crate::client::reply::{bytes, elements, field, lines, number, part};
+use crate::client::server_error::ErrorKind;
 use crate::client::target::{Address, Target};
 use crate::follow::preflight::findings::Findings;
 use crate::follow::preflight::room::Estimate;
@@ -55,9 +56,9 @@ pub fn explain(error: &ImportError, leaders: &[Server], findings: &mut Findings)
         ),
         _ => {
             let cause = error.to_string();
-            let remedy = if cause.contains("NOPERM") {
+            let remedy = if error.kind() == ErrorKind::NoPermission {
                 "log in there as an administrator, with --user"
-            } else if cause.contains("NOAUTH") || cause.contains("WRONGPASS") {
+            } else if error.kind().is_login() {
                 "its login comes from its URL, or from --user and REDISCLI_AUTH"
             } else {
                 "see `slotcast status URL`"

@@ -10,6 +10,7 @@ use redis_protocol::resp2::types::OwnedFrame;
 
 use crate::client::connection::{Connection, PATIENCE};
 use crate::client::reply::{bytes, elements, number};
+use crate::client::server_error::ErrorKind;
 use crate::client::target::Target;
 use crate::follow::preflight::findings::Findings;
 use crate::follow::preflight::server::Server;
@@ -60,12 +61,12 @@ pub fn check_access(master: &mut Server, login: &Target, findings: &mut Findings
     // From 7.0 on, an offset that is no number is refused after the rights are checked and before a copy begins.
     for words in [["PSYNC", "?", "check"], ["REPLCONF", "capa", "eof"]] {
         let reply = Connection::open(&address, login, PATIENCE).and_then(|mut node| node.command(&words));
-        let Some(why) = reply.err().filter(|why| !why.contains("not an integer")) else { continue };
-        let remedy = match why.starts_with("NOPERM") {
+        let Some(why) = reply.err().filter(|why| why.kind != ErrorKind::NotAnInteger) else { continue };
+        let remedy = match why.kind == ErrorKind::NoPermission {
             true => format!("give its user +{}, or add --by-scan", words[0].to_lowercase()),
             false => "add --by-scan, which does without it".into(),
         };
-        findings.refuse(&format!("{address} refuses {} ({})", words[0], why.trim_end()), &remedy);
+        findings.refuse(&format!("{address} refuses {} ({})", words[0], why.to_string().trim_end()), &remedy);
     }
     match master.setting("min-replicas-to-write") {
         None => findings.warn(

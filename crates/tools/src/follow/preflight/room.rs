@@ -114,7 +114,7 @@ impl Sampler<'_> {
                 let mut node = Connection::open(&self.masters[master].address, self.login, PATIENCE)?;
                 // Where this is refused, as by Redis 7.0, each value that is read counts as used once.
                 if let Err(Failure::Passing(why)) = node.attempt(&["CLIENT", "NO-TOUCH", "ON"]) {
-                    return Err(why);
+                    return Err(why.into());
                 }
                 new.insert(node)
             }

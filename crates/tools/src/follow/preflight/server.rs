@@ -26,7 +26,7 @@ impl Server {
     pub fn ask(address: Address, mut node: Connection) -> Result<Self, String> {
         let report = match node.attempt(&["INFO", "all"]) {
             Ok(report) => report,
-            Err(Failure::Lasting(why)) => OwnedFrame::Error(why),
+            Err(Failure::Lasting(why)) => OwnedFrame::Error(why.into()),
             Err(Failure::Passing(why)) => return Err(format!("{address}: {why}")),
         };
         Ok(Self { address, node, report, reported_at: Instant::now() })

@@ -6,7 +6,6 @@ use std::time::Instant;
 use slotcast_wire::args::OwnedArgs;
 
 use crate::client::connection::Connection;
-use crate::client::failure::is_passing;
 use crate::client::reply::{bytes, elements, field, lines, part, printable};
 use crate::follow::preflight::findings::Findings;
 use crate::follow::preflight::server::{Server, sum};
@@ -89,7 +88,7 @@ fn scan(
         node.send(&requests)?;
         for key in elements(keys).iter().map(bytes) {
             let name = match node.result() {
-                Err(why) if is_passing(&why) => continue,
+                Err(why) if why.kind.is_passing() => continue,
                 reply => printable(bytes(&reply?)),
             };
             if name != "none" && !TYPES.contains(&&*name) && found.len() < MAX_TYPES {

@@ -138,7 +138,7 @@ impl Follower<'_> {
             match status.state {
                 _ if status.id != self.import.id => return Err(End::Over),
                 State::None | State::Ended => return Err(End::Over),
-                State::Broken => return Err(ImportError::Broken(status.error).into()),
+                State::Broken => return Err(ImportError::Broken(status.error.into()).into()),
                 State::Open => {}
             }
             let source = status.source(self.master.name.as_bytes());

@@ -8,9 +8,9 @@ use std::time::{Duration, Instant};
 
 use slotcast_wire::args::OwnedArgs;
 
-use crate::client::connection::{Connection, explain};
-use crate::client::failure::is_passing;
+use crate::client::connection::Connection;
 use crate::client::reply::printable;
+use crate::client::server_error::ServerError;
 use crate::client::target::Address;
 use crate::client::transfer::Transfer;
 use crate::follow::psync::position::{Point, parse_offset};
@@ -97,13 +97,13 @@ impl<'a> Link<'a> {
         Ok(Self { import, session, address, node, heard: Instant::now(), was_full: false })
     }
 
-    fn broken(&self, why: impl AsRef<str>) -> End {
-        End::Again(format!("the source {}: {}", self.address, why.as_ref()))
+    fn broken(&self, why: impl std::fmt::Display) -> End {
+        End::Again(format!("the source {}: {why}", self.address))
     }
 
     fn refusal(&self, line: &str) -> End {
-        let error = line.trim_start_matches('-');
-        if is_passing(error) || error.starts_with("NOMASTERLINK") {
+        let error = ServerError::parse(line.trim_start_matches('-'));
+        if error.kind.is_passing() {
             return self.broken(error);
         }
         End::Failed(format!(
@@ -160,7 +160,7 @@ impl<'a> Link<'a> {
                 Ok(&buffer[..count])
             }
             Err(error) if is_pause(error.kind()) && self.heard.elapsed() < MAX_SILENCE => Ok(&[]),
-            Err(error) => Err(self.broken(explain(error))),
+            Err(error) => Err(self.broken(ServerError::from(error))),
         }
     }
 

@@ -61,7 +61,7 @@ pub fn apply(
             Err(ImportError::Unreachable(why)) => {
                 session.check()?;
                 import.progress.note(format_args!("still trying to reach the target: {why}"));
-                pause(since, &why)?;
+                pause(since, &why.to_string())?;
             }
             Err(error) => return Err(error.into()),
         }

@@ -76,8 +76,8 @@ impl From<ImportError> for End {
 impl From<Failure> for End {
     fn from(failure: Failure) -> Self {
         match failure {
-            Failure::Passing(why) => End::Again(why),
-            Failure::Lasting(why) => End::Failed(why),
+            Failure::Passing(why) => End::Again(why.into()),
+            Failure::Lasting(why) => End::Failed(why.into()),
         }
     }
 }

@@ -69,7 +69,7 @@ pub fn locate(session: &Session) {
         match session.source.locate(&session.master) {
             Ok(address) if address != before => session.upstream.lock().address = address,
             Ok(_) | Err(Failure::Passing(_)) => {}
-            Err(Failure::Lasting(why)) => session.end(End::Failed(why)),
+            Err(Failure::Lasting(why)) => session.end(End::Failed(why.into())),
         }
         sleep(LOCATE_PERIOD);
     }

@@ -121,6 +121,6 @@ impl Sink for GrowingKey<'_, '_> {
     fn push(&mut self, command: &str, arguments: &[&[u8]]) -> Result<(), Failure> {
         let words =
             command.split(' ').map(str::as_bytes).chain([&self.name[..]]).chain(arguments.iter().copied());
-        self.out.send(Vec::from_iter(words)).map_err(Failure::Lasting)
+        self.out.send(Vec::from_iter(words)).map_err(Failure::lasting)
     }
 }

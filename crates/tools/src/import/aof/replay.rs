@@ -26,10 +26,11 @@ use slotcast_wire::number::parse_i64;
 use slotcast_wire::reply::{Proto, Reply};
 
 use crate::client::reply::printable;
+use crate::client::server_error::{ErrorKind, ServerError};
 use crate::import::propagated::{Equivalent, equivalent};
 
 /// Errors that depend on the keys alone, and not on what this server supports.
-const AS_IN_REDIS: [&str; 4] = ["WRONGTYPE", "BUSYKEY", "BUSYGROUP", "ERR no such key"];
+const AS_IN_REDIS: [ErrorKind; 3] = [ErrorKind::WrongType, ErrorKind::Exists, ErrorKind::NoSuchKey];
 /// Bytes of a command's name, and of its error, that a message quotes.
 const QUOTED_BYTES: usize = 200;
 
@@ -83,7 +84,7 @@ impl<'k> Replay<'k> {
             (Ok(()), [b'-', error @ ..]) => quoted(error),
             (Ok(()), _) => return Ok(()),
         };
-        if AS_IN_REDIS.iter().any(|code| error.starts_with(code)) {
+        if AS_IN_REDIS.contains(&ServerError::parse(&error).kind) {
             self.failed += 1;
             return Ok(());
         }
