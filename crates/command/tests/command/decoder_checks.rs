@@ -92,16 +92,23 @@ fn parts(collection: &dyn Collection) -> Vec<[Vec<u8>; 2]> {
 
 /// Both a snapshot and DUMP give the value back. A value that a replica could not load must never be accepted.
 fn survives_storage(value: &Value) {
-    let (number, original) = value.collection().expect("a collection");
+    let original = parts(value.collection().expect("a collection").1);
+    let loaded = survives_a_snapshot(value).expect("a collection");
+    for copy in [loaded, restore(&dump(value.as_ref()), NEWEST).expect("a valid payload")] {
+        assert_eq!(parts(copy.collection().expect("a collection").1), original);
+    }
+}
+
+/// What a replica loads of a collection; `None` for a string.
+pub fn survives_a_snapshot(value: &Value) -> Option<Value> {
+    let (number, original) = value.collection()?;
     let original = parts(original);
     assert!(!original.is_empty());
     let mut loaded = Value::numbered(number).expect("a known type");
     for [one, other] in &original {
         loaded.collection_mut().expect("a collection").restore(one, other).expect("a valid part");
     }
-    for copy in [loaded, restore(&dump(value.as_ref()), NEWEST).expect("a valid payload")] {
-        assert_eq!(parts(copy.collection().expect("a collection").1), original);
-    }
+    Some(loaded)
 }
 
 /// BF.LOADCHUNK with a head and then with chunks. A refused one changes nothing, and what is loaded works as a filter.

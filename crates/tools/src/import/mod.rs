@@ -5,7 +5,7 @@
 //! at once. What a node didn't take because slots have moved, or because it is gone, is sent again for a while; keys that are there
 //! already stay as they are unless they are to be replaced. At the end the keys are counted that are still there.
 
-mod aof;
+pub mod aof;
 pub mod checked;
 pub mod load;
 pub mod progress;

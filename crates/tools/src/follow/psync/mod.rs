@@ -5,6 +5,7 @@
 
 mod batcher;
 mod follower;
+pub mod framing;
 mod lag;
 mod link;
 mod outbox;

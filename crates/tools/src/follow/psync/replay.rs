@@ -5,9 +5,8 @@ use std::io::Read;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
-use slotcast_wire::request::{Limits, Parsed, Request, RequestParser};
-
 use crate::follow::psync::batcher::{Batcher, Pending};
+use crate::follow::psync::framing::Framing;
 use crate::follow::psync::position::Point;
 use crate::follow::psync::spool::unusable;
 use crate::follow::psync::state::{End, Import, Session, TICK};
@@ -40,7 +39,7 @@ pub fn copy(
 
 /// Feeds the batcher until the session ends.
 pub fn follow(import: &Import<'_>, session: &Session, mut batcher: Batcher<'_>) -> Result<Infallible, End> {
-    let (mut parser, mut request) = (RequestParser::default(), Request::default());
+    let mut framing = Framing::default();
     let (mut buffer, mut chunk) = (Vec::with_capacity(BUFFER_BYTES), vec![0; READ_BYTES]);
     let mut permit = None;
     batcher.flush().map_err(End::Failed)?;
@@ -55,14 +54,27 @@ pub fn follow(import: &Import<'_>, session: &Session, mut batcher: Batcher<'_>) 
                 permit = Some(session.wait_for(|| import.large_commands.try_take())?);
             }
             // In one step where the length is announced, because growing copies.
-            buffer.reserve(parser.known().saturating_sub(buffer.len()) + BUFFER_BYTES);
+            let length = framing.announced();
+            if buffer.try_reserve(length.saturating_sub(buffer.len()) + BUFFER_BYTES).is_err() {
+                return Err(End::Failed(format!(
+                    "there is no memory for a command of {length} bytes from the source"
+                )));
+            }
         }
         buffer.extend_from_slice(&chunk[..count]);
-        let used = parse(&buffer, (&mut parser, &mut request), &mut batcher).map_err(End::Failed)?;
+        let parsed = framing.parse(&buffer, |command, length| match command {
+            Some(args) => batcher.command(args, length),
+            None => {
+                batcher.advance(length);
+                Ok(())
+            }
+        });
+        let used = parsed.map_err(End::Failed)?;
         buffer.drain(..used);
         if used > 0 && permit.is_some() {
             buffer.shrink_to(BUFFER_BYTES);
-            (request, permit) = (Request::default(), None);
+            framing = Framing::default();
+            permit = None;
         }
         batcher.flush().map_err(End::Failed)?;
         batcher.warnings.drain(..).for_each(|warning| import.progress.note(warning));
@@ -73,30 +85,4 @@ pub fn follow(import: &Import<'_>, session: &Session, mut batcher: Batcher<'_>) 
     drop((buffer, permit));
     session.is_replayed.store(true, SeqCst);
     session.wait_for(|| None)
-}
-
-/// Passes on the whole commands in `bytes`, and returns their length.
-fn parse(
-    bytes: &[u8],
-    (parser, request): (&mut RequestParser, &mut Request),
-    batcher: &mut Batcher<'_>,
-) -> Result<usize, String> {
-    let damaged = |why: &str| format!("the source's stream cannot be read: {}", why.escape_debug());
-    let mut rest = bytes;
-    loop {
-        if !matches!(rest.first(), None | Some(b'*' | b'\r' | b'\n')) {
-            return Err(damaged("it has something that is no command"));
-        }
-        match parser.parse(rest, &Limits::TRUSTED, request).map_err(|error| damaged(&error.to_string()))? {
-            Parsed::Incomplete => return Ok(bytes.len() - rest.len()),
-            Parsed::Blank(length) => {
-                batcher.advance(length);
-                rest = &rest[length..];
-            }
-            Parsed::Request(length) => {
-                batcher.command(request.args(rest), length)?;
-                rest = &rest[length..];
-            }
-        }
-    }
 }

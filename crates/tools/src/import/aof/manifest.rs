@@ -23,7 +23,8 @@ pub fn files(manifest: &Path) -> Result<Vec<PathBuf>, String> {
     Ok(names(&text)?.iter().map(|name| manifest.with_file_name(OsStr::from_bytes(name))).collect())
 }
 
-fn names(text: &[u8]) -> Result<Vec<Vec<u8>>, String> {
+/// The names of those files, from a manifest's text.
+pub fn names(text: &[u8]) -> Result<Vec<Vec<u8>>, String> {
     let mut ordered = BTreeMap::new();
     for (number, line) in (1..).zip(text.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii)) {
         if line.is_empty() || line.starts_with(b"#") {
