@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! entry   = form u8 | leader's time u64 | seed u64 | (18 | length u32 | preamble)? | unit*
-//! form    = 1 | 3 | 5 | 8 | 10                by the rules of which version of nodes it executes: 1, 2, 3 (4 has the same), 5, 6
+//! form    = 1 | 3 | 5 | 8 | 10 | 12           by the rules of which version of nodes it executes: 1, 2, 3 (4 has the same), 5, 6, 7
 //! unit    = 0 | length u32 | request          one request, the RESP bytes the client sent
 //!         | 1 | length u32 | transaction      what EXEC executes, with what WATCH demands
 //!         | 2 | length u32 | key*             remove these if they are past their deadline
@@ -27,7 +27,7 @@
 //! In a unit of kind 10, a slot with the highest bit set names the database of those behind it.
 //!
 //! One of more than a megabyte comes in [parts](crate::log::parts). An entry with a unit of kind 6 has a form of
-//! [`VITAL`] instead of 3, 5, 8 or 10, which means the same otherwise.
+//! [`VITAL`] instead of 3, 5, 8, 10 or 12, which means the same otherwise.
 //!
 //! All integers little-endian. Requests stay as they came: the leader copies bytes, a follower parses them with the
 //! parser that took them in. Decoding never panics and never reads past the end; an entry that doesn't decode was
@@ -55,10 +55,12 @@ const FORM_2: u8 = 3;
 const FORM_3: u8 = 5;
 const FORM_5: u8 = 8;
 const FORM_6: u8 = 10;
+const FORM_7: u8 = 12;
 const VITAL_2: u8 = VITAL[0];
 const VITAL_3: u8 = VITAL[1];
 const VITAL_5: u8 = VITAL[2];
 const VITAL_6: u8 = VITAL[3];
+const VITAL_7: u8 = VITAL[4];
 const REQUEST: u8 = 0;
 const TRANSACTION: u8 = 1;
 const EXPIRE: u8 = 2;
@@ -186,7 +188,8 @@ pub fn begin(rules: u16, time: LogTime, seed: u64, out: &mut Vec<u8>) {
         2 => FORM_2,
         3 | 4 => FORM_3,
         5 => FORM_5,
-        _ => FORM_6,
+        6 => FORM_6,
+        _ => FORM_7,
     });
     out.extend_from_slice(&time.0.to_le_bytes());
     out.extend_from_slice(&seed.to_le_bytes());
@@ -360,6 +363,7 @@ pub fn put(unit: &Unit<'_>, out: &mut Vec<u8>) {
 pub fn mark(entry: &mut [u8], units: &[u8]) {
     if let (Some(form), Some(&VITAL_TRANSFER)) = (entry.first_mut(), units.first()) {
         *form = match *form {
+            FORM_7 | VITAL_7 => VITAL_7,
             FORM_6 | VITAL_6 => VITAL_6,
             FORM_5 | VITAL_5 => VITAL_5,
             FORM_3 | VITAL_3 => VITAL_3,
@@ -384,6 +388,7 @@ pub fn decode(entry: &[u8]) -> Result<(u16, LogTime, u64, Units<'_>), Malformed>
         [FORM_3 | VITAL_3] if understood() >= 3 => 3,
         [FORM_5 | VITAL_5] if understood() >= 5 => 5,
         [FORM_6 | VITAL_6] if understood() >= 6 => 6,
+        [FORM_7 | VITAL_7] if understood() >= 7 => 7,
         _ => return Err(Malformed),
     };
     let (time, seed) = (u64::from_le_bytes(take(&mut from)?), u64::from_le_bytes(take(&mut from)?));
@@ -578,14 +583,17 @@ mod tests {
         );
     }
 
-    /// A script may call only what its entry's rules know.
+    /// Without a form of its own, a version's new commands and options would stay refused at apply.
     #[test]
-    fn the_newest_form_has_rules_that_know_every_command() {
-        let mut entry = Vec::new();
-        begin(slotcast_base::version::NEWEST, LogTime(1), 1, &mut entry);
-        let (rules, ..) = decode(&entry).unwrap();
-        let mut rows = slotcast_command::table::rows().flat_map(|row| row.subcommands.iter().chain([row]));
-        assert!(rows.all(|row| row.version <= rules), "a new command needs a new form");
+    fn an_entry_keeps_the_rules_of_its_version() {
+        for version in 5..=slotcast_base::version::NEWEST {
+            let mut entry = Vec::new();
+            begin(version, LogTime(1), 1, &mut entry);
+            assert_eq!(decode(&entry).unwrap().0, version);
+            mark(&mut entry, &[VITAL_TRANSFER]);
+            assert!(VITAL.contains(&entry[0]));
+            assert_eq!(decode(&entry).unwrap().0, version);
+        }
     }
 
     proptest! {
