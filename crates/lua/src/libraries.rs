@@ -12,12 +12,15 @@ use parking_lot::Mutex;
 use slotcast_wire::inline;
 
 use crate::engine::interpreter::functions_of;
+use crate::engine::valkey::Dialect;
 use crate::logged;
 use crate::program::Function;
 use crate::sources::{Sha, sha_of};
 
 /// The first version of log entries in which libraries and scripts are accepted as by Redis 7.4.
 pub const SINCE: u16 = 5;
+/// The first version of log entries in which a library's text may use `server` and Valkey's constants.
+pub const VALKEY_SINCE: u16 = 7;
 /// Bytes of all libraries; beyond it none is loaded.
 const MAX_BYTES: usize = 64 << 20;
 
@@ -32,6 +35,8 @@ pub struct Library {
     /// What it registers.
     pub functions: Vec<Function>,
     logged: OnceLock<Vec<Function>>,
+    /// What its text needs while it loads.
+    dialect: Dialect,
 }
 
 impl Library {
@@ -43,21 +48,44 @@ impl Library {
         })
     }
 
-    fn new(name: String, text: &[u8], functions: Vec<Function>) -> Library {
-        Library { name, sha: sha_of(text).into(), text: text.into(), functions, logged: OnceLock::new() }
+    /// The first version, from [`SINCE`] on, whose FUNCTION RESTORE takes it.
+    pub fn restorable_since(&self) -> u16 {
+        match self.dialect {
+            Dialect::Redis => SINCE,
+            Dialect::Valkey => VALKEY_SINCE,
+        }
+    }
+
+    fn new(name: String, text: &[u8], functions: Vec<Function>, dialect: Dialect) -> Library {
+        Library {
+            name,
+            sha: sha_of(text).into(),
+            text: text.into(),
+            functions,
+            logged: OnceLock::new(),
+            dialect,
+        }
+    }
+
+    /// As a version from [`SINCE`] on accepts it.
+    fn of_entry(name: String, text: &[u8], rules: u16) -> Result<Library, String> {
+        let allowed = if rules < VALKEY_SINCE { Dialect::Redis } else { Dialect::Valkey };
+        let (functions, dialect) = functions_of(text, allowed)?;
+        Ok(Library::new(name, text, functions, dialect))
     }
 
     /// As a version before [`SINCE`] accepts it.
     fn of_old_entry(text: &[u8]) -> Result<Library, String> {
         let name = logged::metadata::name_of(text)?;
         let logged = logged::interpreter::functions_of(&sha_of(text).into(), text)?;
-        let functions = functions_of(text).unwrap_or_else(|_| logged.clone());
-        Ok(Library { logged: logged.into(), ..Library::new(name, text, functions) })
+        let (functions, dialect) =
+            functions_of(text, Dialect::Valkey).unwrap_or_else(|_| (logged.clone(), Dialect::Redis));
+        Ok(Library { logged: logged.into(), ..Library::new(name, text, functions, dialect) })
     }
 
-    /// As any version has accepted it.
-    fn stored(text: &[u8]) -> Result<Library, String> {
-        let today = name_of(text).and_then(|name| Ok(Library::new(name, text, functions_of(text)?)));
+    /// As any version up to `rules` has accepted it.
+    fn stored(text: &[u8], rules: u16) -> Result<Library, String> {
+        let today = name_of(text).and_then(|name| Library::of_entry(name, text, rules));
         today.or_else(|error| Library::of_old_entry(text).map_err(|_| error))
     }
 }
@@ -141,7 +169,7 @@ impl Clash {
 impl Libraries {
     /// Takes a library from a snapshot or a file, whichever version has accepted it; its name. `Err`: what is wrong with it.
     pub fn load(&self, text: &[u8], replace: bool) -> Result<String, String> {
-        self.insert(Library::stored(text)?, replace, Clash::Never)
+        self.insert(Library::stored(text, u16::MAX)?, replace, Clash::Never)
     }
 
     /// FUNCTION LOAD by the rules of a version; the library's name. `Err`: what is wrong with it, for the client.
@@ -151,8 +179,7 @@ impl Libraries {
         }
         let name = name_of(text)?;
         self.0.lock().expect_free(&name, replace)?;
-        let functions = functions_of(text)?;
-        self.insert(Library::new(name, text, functions), replace, Clash::InAnyCase)
+        self.insert(Library::of_entry(name, text, rules)?, replace, Clash::InAnyCase)
     }
 
     /// FUNCTION RESTORE: takes libraries, all or none; first forgets those that are here, if so wished. A dump may come from an
@@ -166,7 +193,7 @@ impl Libraries {
             if rules < SINCE {
                 next.accept(text, replace, rules)?;
             } else {
-                next.insert(Library::stored(text)?, replace, Clash::Same)?;
+                next.insert(Library::stored(text, rules)?, replace, Clash::Same)?;
             }
         }
         self.succeed_by(&next);
@@ -303,6 +330,34 @@ mod tests {
                 .unwrap();
             let library = &libraries.all()[0];
             assert_eq!((&*library.functions[0].name, &*library.logged()[0].name), ("new", "old"));
+        }
+    }
+
+    #[test]
+    fn old_entries_refuse_a_library_that_needs_valkeys_names() {
+        for text in [
+            library("a", "local api = server", "'valkey'"),
+            library("a", "", "redis.SERVER_NAME"),
+            library("a", "if not redis.VALKEY_VERSION then return end", "'valkey'"),
+        ] {
+            for rules in 3..=7 {
+                let accepted = Libraries::default().accept(&text, false, rules);
+                let restored = Libraries::default().restore(std::slice::from_ref(&text), false, false, rules);
+                assert_eq!([accepted.is_ok(), restored.is_ok()], [rules == 7; 2], "version {rules}");
+            }
+            let stored = Libraries::default();
+            stored.load(&text, true).unwrap();
+            assert!(found(&stored, "valkey").is_some());
+        }
+    }
+
+    #[test]
+    fn a_library_that_tests_for_valkey_registers_the_same_in_every_version() {
+        let text = library("a", "", "(redis.SERVER_NAME or rawget(_G, 'server')) and 'with' or 'without'");
+        for rules in 5..=7 {
+            let libraries = Libraries::default();
+            libraries.accept(&text, false, rules).unwrap();
+            assert!(found(&libraries, "without").is_some(), "version {rules}");
         }
     }
 

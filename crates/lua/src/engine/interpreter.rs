@@ -1,6 +1,6 @@
 //! A thread's interpreter: compiles scripts and loads libraries once, and runs them one at a time.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::ffi::{CStr, c_int};
 use std::mem::ManuallyDrop;
 use std::sync::{Arc, Weak};
@@ -14,6 +14,7 @@ use slotcast_wire::reply::{Proto, Reply};
 use crate::engine::replies::{Writer, one_line};
 use crate::engine::running::{End, Failure, Running, STEP, running};
 use crate::engine::stack::{State, compile, fail, field, push, spend, text_at};
+use crate::engine::valkey::{self, Dialect};
 use crate::engine::{base, bridge, json, numbers, redis, strings};
 use crate::flags;
 use crate::meter::{MAX_MEMORY, NO_MEMORY};
@@ -63,14 +64,17 @@ pub fn check(text: &[u8]) -> Result<(), String> {
     repeatably(|interpreter, running| interpreter.compile(text, false, running).map(drop))
 }
 
-/// What a library registers. `Err`: what is wrong with it.
-pub fn functions_of(text: &[u8]) -> Result<Vec<Function>, String> {
+/// What a library registers, and the dialect that it needs for that. `Err`: what is wrong with it.
+pub fn functions_of(text: &[u8], allowed: Dialect) -> Result<(Vec<Function>, Dialect), String> {
     repeatably(|interpreter, running| {
-        let (mut functions, mut room) = (Vec::new(), text.len() + MAX_REGISTERED);
-        // SAFETY: see the module. `load` leaves the list on top of the stack.
-        let read = |state| unsafe { read_functions(state, &mut functions, &mut room) };
-        interpreter.load(text, running, read)?;
-        if functions.is_empty() { Err("ERR No functions registered".to_owned()) } else { Ok(functions) }
+        let mut functions = Vec::new();
+        let needed = interpreter.load(text, allowed, running, |state| {
+            functions.clear();
+            let mut room = text.len() + MAX_REGISTERED;
+            // SAFETY: see the module. `load` leaves the list on top of the stack.
+            unsafe { read_functions(state, &mut functions, &mut room) }
+        })?;
+        Ok((functions, needed))
     })
 }
 
@@ -135,6 +139,7 @@ struct Interpreter {
     /// The main thread of `lua`.
     state: State,
     fixtures: Fixtures,
+    dialect: Cell<Dialect>,
     scripts: HashMap<Sha, Kept>,
     /// By the address of a library's SHA1, so that one which is loaded again starts afresh.
     libraries: HashMap<usize, Instance>,
@@ -155,6 +160,7 @@ impl Interpreter {
                 lua,
                 state,
                 fixtures,
+                dialect: Cell::new(Dialect::Redis),
                 scripts: HashMap::default(),
                 libraries: HashMap::default(),
             })
@@ -221,27 +227,61 @@ impl Interpreter {
     }
 
     /// Runs a library's text; `then` finds its callbacks by name, and on top of them the list of its functions.
-    fn load(&self, text: &[u8], running: &Running<'_>, mut then: impl FnMut(State)) -> Result<(), String> {
+    ///
+    /// The text gets Valkey's names only if it fails without them. So one that tests for them registers the same functions as
+    /// in a release that lacks them. Returns the dialect in which it has run.
+    fn load(
+        &self,
+        text: &[u8],
+        allowed: Dialect,
+        running: &Running<'_>,
+        mut then: impl FnMut(State),
+    ) -> Result<Dialect, String> {
+        let proto = running.proto.get();
+        match self.load_in(Dialect::Redis, text, running, &mut then) {
+            Ok(()) => Ok(Dialect::Redis),
+            Err(_) if allowed == Dialect::Valkey && running.end().is_none() => {
+                running.proto.set(proto);
+                self.load_in(Dialect::Valkey, text, running, then)?;
+                Ok(Dialect::Valkey)
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    fn load_in(
+        &self,
+        dialect: Dialect,
+        text: &[u8],
+        running: &Running<'_>,
+        mut then: impl FnMut(State),
+    ) -> Result<(), String> {
         let library = self.compile(text, true, running)?;
         // A library is the same whichever call loads it, and that call is the same as one that finds it loaded.
         let (random, now) = (running.random.replace(0), running.now.replace(0));
         running.is_loading.set(true);
+        let mut has_functions = false;
         // SAFETY: see the module.
         let ended = unsafe {
             self.protect(running, &mut |state| {
+                self.set_dialect(state, dialect);
                 self.set_given(state, None);
                 self.fixtures.load_library.push(state);
                 library.push(state);
                 library.release(state);
                 ffi::lua_call(state, 1, 2);
-                then(state);
+                has_functions = ffi::lua_objlen(state, -1) > 0;
+                if has_functions {
+                    then(state);
+                }
             })
         };
         running.is_loading.set(false);
         running.random.set(random);
         running.now.set(now);
         running.json.take();
-        ended.map_err(|failure| format!("ERR Error registering functions: {}", failure.text))
+        ended.map_err(|failure| format!("ERR Error registering functions: {}", failure.text))?;
+        if has_functions { Ok(()) } else { Err("ERR No functions registered".to_owned()) }
     }
 
     /// A script as a function.
@@ -272,13 +312,24 @@ impl Interpreter {
         }
         let mut callbacks = Kept::default();
         // SAFETY: see the module.
-        self.load(program.text, running, |state| unsafe {
+        self.load(program.text, Dialect::Valkey, running, |state| unsafe {
             ffi::lua_pop(state, 1);
             callbacks = Kept::new(state);
         })?;
         let instance = Instance { sha: Arc::downgrade(program.sha), callbacks, proto: running.proto.get() };
         self.libraries.insert(address(program.sha), instance);
         Ok(callbacks)
+    }
+
+    unsafe fn set_dialect(&self, state: State, dialect: Dialect) {
+        if self.dialect.get() != dialect {
+            // SAFETY: see the module.
+            unsafe {
+                self.fixtures.globals.push(state);
+                valkey::set_names(state, dialect);
+            }
+            self.dialect.set(dialect);
+        }
     }
 
     /// Sets KEYS and ARGV, or removes them.
@@ -314,6 +365,7 @@ impl Interpreter {
         // SAFETY: see the module.
         let ended = unsafe {
             self.protect(running, &mut |state| {
+                self.set_dialect(state, Dialect::Valkey);
                 self.set_given(state, program.function.is_none().then_some(given));
                 kept.push(state);
                 if let Some(name) = program.function {

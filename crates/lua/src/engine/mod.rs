@@ -27,3 +27,4 @@ mod replies;
 pub mod running;
 mod stack;
 mod strings;
+pub mod valkey;

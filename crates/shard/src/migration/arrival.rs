@@ -371,14 +371,18 @@ mod tests {
     #[test]
     fn a_new_shard_gets_the_libraries_of_every_version() {
         let (giver, mut taker) = (Copy::new(1), Copy::new(2));
-        for (name, before, function) in [("old", "local floor = math.floor", "f"), ("'new'", "", "g")] {
+        for (name, before, function) in [
+            ("old", "local floor = math.floor", "f"),
+            ("'new'", "", "g"),
+            ("valkey", "local api = server", "h"),
+        ] {
             let library =
                 format!("#!lua name={name}\n{before} redis.register_function('{function}', redis.log)");
             giver.shard.keyspace.libraries.load(library.as_bytes(), true).unwrap();
         }
         let _puller = giver.depart(true);
         taker.step(&TransferStep::Take { number: 0, pieces: &giver.pull().unwrap() });
-        assert!([b"f", b"g"].iter().all(|name| taker.shard.keyspace.libraries.find(*name).is_some()));
+        assert!([b"f", b"g", b"h"].iter().all(|name| taker.shard.keyspace.libraries.find(*name).is_some()));
     }
 
     #[test]

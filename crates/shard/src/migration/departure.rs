@@ -20,7 +20,6 @@ use slotcast_keyspace::rdb::payload::dump_libraries;
 use slotcast_keyspace::reclaim::eviction::Cause;
 use slotcast_keyspace::snapshot::ahead::Lost;
 use slotcast_keyspace::snapshot::cut::{Cut, cut_slot};
-use slotcast_lua::libraries::SINCE as LIBRARIES_SINCE;
 use slotcast_topology::migrations::SINCE;
 use slotcast_tracking::slots::Slots;
 use slotcast_wire::args::{Args, OwnedArgs};
@@ -149,8 +148,8 @@ impl Departure {
             // What the older rules refuse was accepted by newer ones, so all nodes know those.
             let dump = dump_libraries([&*library.text].into_iter());
             let (rules, words): (u16, &[&[u8]]) = match (library.logged(), replaces) {
-                ([], true) => (LIBRARIES_SINCE, &[b"FUNCTION", b"RESTORE", &dump, b"REPLACE"]),
-                ([], false) => (LIBRARIES_SINCE, &[b"FUNCTION", b"RESTORE", &dump]),
+                ([], true) => (library.restorable_since(), &[b"FUNCTION", b"RESTORE", &dump, b"REPLACE"]),
+                ([], false) => (library.restorable_since(), &[b"FUNCTION", b"RESTORE", &dump]),
                 (_, true) => (SINCE, &[b"FUNCTION", b"LOAD", b"REPLACE", &library.text]),
                 (_, false) => (SINCE, &[b"FUNCTION", b"LOAD", &library.text]),
             };
