@@ -11,6 +11,7 @@ use slotcast_wire::args::Args;
 use slotcast_wire::number::parse_i64;
 
 use crate::argument::is_word;
+use crate::hash::field_list::{Grammar, HGETEX, HSETEX, TRAILING_SINCE};
 use crate::spec::Command;
 
 /// The slots must be locked at time 0, at which no key has expired.
@@ -36,22 +37,60 @@ fn overwrites(command: &Command, args: Args<'_>) -> bool {
 
 /// The time of day that a command sets as a deadline.
 fn deadline_set(command: &Command, args: Args<'_>) -> Option<Millis> {
-    let number = |at: usize, unit: u64| Some((parse_i64(args.get(at)?)?.max(0) as u64).saturating_mul(unit));
-    let first_option = match command.name {
-        "pexpireat" | "hpexpireat" => return number(2, 1),
-        "expireat" | "hexpireat" => return number(2, 1000),
+    let around_fields =
+        |grammar: Grammar| grammar.split(args, TRAILING_SINCE)?.options.into_iter().find_map(deadline_among);
+    match command.name {
+        "pexpireat" | "hpexpireat" => scaled(args.get(2)?, 1),
+        "expireat" | "hexpireat" => scaled(args.get(2)?, 1000),
         "restore" | "restore-asking" if args.iter().skip(4).any(|word| is_word(word, "absttl")) => {
-            return number(2, 1).filter(|deadline| *deadline > 0);
+            scaled(args.get(2)?, 1).filter(|deadline| *deadline > 0)
         }
-        "getex" | "hgetex" | "hsetex" | "increx" => 2,
-        "set" => 3,
-        "msetex" => usize::try_from(number(1, 2)?).ok()?.saturating_add(2),
-        _ => return None,
-    };
-    let mut options = (first_option..args.len()).take_while(|at| !is_word(args.at(*at), "fields"));
-    options.find_map(|at| match args.at(at) {
-        word if is_word(word, "pxat") => number(at + 1, 1),
-        word if is_word(word, "exat") => number(at + 1, 1000),
+        "hgetex" => around_fields(HGETEX),
+        "hsetex" => around_fields(HSETEX),
+        "getex" | "increx" => deadline_among(args.from(2)),
+        "set" => deadline_among(args.from(3)),
+        "msetex" => {
+            let pair_words = usize::try_from(scaled(args.get(1)?, 2)?).ok()?;
+            deadline_among(args.from(pair_words.saturating_add(2)))
+        }
+        _ => None,
+    }
+}
+
+/// The time behind PXAT or EXAT.
+fn deadline_among(options: Args<'_>) -> Option<Millis> {
+    // Imports in existing logs were applied with this end, also where the word is the operand of IFEQ.
+    let mut positions = (0..options.len()).take_while(|at| !is_word(options.at(*at), "fields"));
+    positions.find_map(|at| match options.at(at) {
+        word if is_word(word, "pxat") => scaled(options.get(at + 1)?, 1),
+        word if is_word(word, "exat") => scaled(options.get(at + 1)?, 1000),
         _ => None,
     })
+}
+
+fn scaled(number: &[u8], unit: u64) -> Option<u64> {
+    Some((parse_i64(number)?.max(0) as u64).saturating_mul(unit))
+}
+
+#[cfg(test)]
+mod tests {
+    use slotcast_wire::args::OwnedArgs;
+
+    use super::*;
+    use crate::table::find;
+
+    #[test]
+    fn a_deadline_is_found_on_both_sides_of_the_fields_and_not_among_them() {
+        for (request, deadline) in [
+            ("hsetex h pxat 5 fields 1 pxat 9", Some(5)),
+            ("hsetex h fields 1 pxat 9 fxx pxat 5", Some(5)),
+            ("hgetex h fields 2 pxat 9 exat 5", Some(5000)),
+            ("hgetex h fields 2 pxat 9", None),
+            ("msetex 9223372036854775807 pxat 9", None),
+        ] {
+            let words: OwnedArgs = request.split(' ').collect();
+            let args = words.as_args();
+            assert_eq!(deadline_set(find(args.name()).unwrap(), args), deadline, "{request}");
+        }
+    }
 }

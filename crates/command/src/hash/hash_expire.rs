@@ -11,6 +11,7 @@ use slotcast_wire::reply::Reply;
 
 use crate::argument::{Expiry, Moment, integer, is_word};
 use crate::error::{CommandError, Outcome};
+use crate::hash::field_list::{HEXPIRE, HGETEX, HSETEX};
 use crate::keys::expire::{Conditions, rounded_seconds};
 use crate::reply_limit::MAX_REPLY;
 use crate::spec::{Command, Flags, KeySpec, one_key};
@@ -40,13 +41,6 @@ pub const ROWS: &[Command] = &[
 
 const WRONG_NUMBER: CommandError =
     CommandError::text("ERR numfields should be greater than 0 and match the provided number of fields");
-
-/// What stands between the position `from` and the word FIELDS, and what behind that.
-fn split(args: Args<'_>, from: usize) -> Result<(Args<'_>, Args<'_>), CommandError> {
-    let behind = args.from(from);
-    let at = behind.iter().position(|word| is_word(word, "fields")).ok_or(WRONG_NUMBER)?;
-    Ok((behind.to(at), behind.from(at + 1)))
-}
 
 /// The fields behind their number, each with `beside` further arguments.
 fn counted<'a>(args: Args<'a>, beside: usize, error: &CommandError) -> Result<Args<'a>, CommandError> {
@@ -98,9 +92,9 @@ fn set_deadlines(
     moment: Moment,
     command: &str,
 ) -> Outcome {
-    let (words, behind) = split(args, 3)?;
-    let conditions = Conditions::parse(words)?;
-    let fields = counted(behind, 0, &WRONG_NUMBER)?;
+    let parts = HEXPIRE.split(args, keys.rules).ok_or(WRONG_NUMBER)?;
+    let conditions = Conditions::parse(parts.options.into_iter().flatten())?;
+    let fields = counted(parts.list, 0, &WRONG_NUMBER)?;
     let now = keys.now();
     let at = deadline(moment, args.at(2), now, command)?;
     keys.events.call_changes(Some(if at <= now { FIELDS_EXPIRED } else { DATED }));
@@ -186,7 +180,7 @@ fn tell(keys: &Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>, f: impl Fn(Mil
     Ok(())
 }
 
-/// What stands before FIELDS in HSETEX and HGETEX.
+/// The options of HSETEX and HGETEX.
 #[derive(Default)]
 struct Options<'a> {
     /// NX, XX: whether the key must be there.
@@ -198,16 +192,23 @@ struct Options<'a> {
 
 impl<'a> Options<'a> {
     /// `sets`: HSETEX.
-    fn parse(words: Args<'a>, sets: bool) -> Result<Self, CommandError> {
+    fn parse(groups: [Args<'a>; 2], sets: bool) -> Result<Self, CommandError> {
         let mut options = Self::default();
+        for words in groups {
+            options.read(words, sets)?;
+        }
+        Ok(options)
+    }
+
+    fn read(&mut self, words: Args<'a>, sets: bool) -> Outcome {
         let mut at = 0;
         while let Some(word) = words.get(at) {
             let is = |name| is_word(word, name);
             let (condition, wanted) = match () {
-                _ if sets && (is("nx") || is("xx")) => (&mut options.key, is("xx")),
-                _ if sets && (is("fnx") || is("fxx")) => (&mut options.fields, is("fxx")),
+                _ if sets && (is("nx") || is("xx")) => (&mut self.key, is("xx")),
+                _ if sets && (is("fnx") || is("fxx")) => (&mut self.fields, is("fxx")),
                 _ => {
-                    at += options.expiry.read(words, at, if sets { "keepttl" } else { "persist" })?;
+                    at += self.expiry.read(words, at, if sets { "keepttl" } else { "persist" })?;
                     continue;
                 }
             };
@@ -216,7 +217,7 @@ impl<'a> Options<'a> {
                 return Err(CommandError::SYNTAX);
             }
         }
-        Ok(options)
+        Ok(())
     }
 
     fn deadline(&self, now: Millis, command: &str) -> Result<Option<Millis>, CommandError> {
@@ -228,9 +229,9 @@ impl<'a> Options<'a> {
 }
 
 fn hsetex(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
-    let (words, behind) = split(args, 2)?;
-    let options = Options::parse(words, true)?;
-    let pairs = counted(behind, 1, &WRONG_NUMBER)?;
+    let parts = HSETEX.split(args, keys.rules).ok_or(WRONG_NUMBER)?;
+    let options = Options::parse(parts.options, true)?;
+    let pairs = counted(parts.list, 1, &WRONG_NUMBER)?;
     let pairs = (0..pairs.len()).step_by(2).map(|at| (pairs.at(at), pairs.at(at + 1)));
     let (key, now) = (args.at(1), keys.now());
     let hash = keys.get::<Hash>(key)?;
@@ -273,9 +274,9 @@ fn hsetex(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outco
 }
 
 fn hgetex(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
-    let (words, behind) = split(args, 2)?;
-    let options = Options::parse(words, false)?;
-    let fields = counted(behind, 0, &WRONG_NUMBER)?;
+    let parts = HGETEX.split(args, keys.rules).ok_or(WRONG_NUMBER)?;
+    let options = Options::parse(parts.options, false)?;
+    let fields = counted(parts.list, 0, &WRONG_NUMBER)?;
     let now = keys.now();
     let is_there = keys.get::<Hash>(args.at(1))?.is_some();
     let deadline = options.deadline(now, "hgetex")?;

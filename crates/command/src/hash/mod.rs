@@ -1,5 +1,6 @@
 //! Hash commands on fields by name; those on the whole hash are in `hash_all`.
 
+pub(crate) mod field_list;
 pub(crate) mod hash_all;
 pub(crate) mod hash_expire;
 

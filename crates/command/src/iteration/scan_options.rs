@@ -20,13 +20,15 @@ pub enum Own {
     Type,
     /// HSCAN's.
     NoValues,
+    /// ZSCAN's.
+    NoScores,
 }
 
-/// MATCH, COUNT, TYPE and NOVALUES.
+/// MATCH, COUNT, TYPE, NOVALUES and NOSCORES.
 pub struct ScanOptions<'a> {
     /// About how many elements a call looks at; at least one.
     pub count: usize,
-    /// Whether fields come with their values.
+    /// Whether fields come with their values, and members with their scores.
     pub with_values: bool,
     pattern: Option<&'a [u8]>,
     type_name: Option<&'a [u8]>,
@@ -39,6 +41,10 @@ impl<'a> ScanOptions<'a> {
         let mut words = words.iter();
         while let Some(word) = words.next() {
             if is_word(word, "novalues") && own == Some(Own::NoValues) {
+                options.with_values = false;
+                continue;
+            }
+            if is_word(word, "noscores") && own == Some(Own::NoScores) {
                 options.with_values = false;
                 continue;
             }

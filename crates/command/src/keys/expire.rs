@@ -99,7 +99,7 @@ pub struct Conditions {
 
 impl Conditions {
     /// Reads NX, XX, GT and LT.
-    pub fn parse(words: Args<'_>) -> Result<Self, CommandError> {
+    pub fn parse<'a>(words: impl IntoIterator<Item = &'a [u8]>) -> Result<Self, CommandError> {
         let mut conditions = Conditions::default();
         for word in words {
             let condition = match word {

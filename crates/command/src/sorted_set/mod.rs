@@ -23,7 +23,7 @@ use crate::argument::{integer, is_word, natural};
 use crate::error::{CommandError, Outcome};
 use crate::iteration::draw::{check_count, distinct, draw, repeats};
 use crate::iteration::old_zscan;
-use crate::iteration::scan_options::{ScanOptions, cursor, write_cursor};
+use crate::iteration::scan_options::{Own, ScanOptions, cursor, write_cursor};
 use crate::list::pop_options;
 use crate::reply_limit::check;
 use crate::spec::{Command, Find, Flags, KeySpec, one_key};
@@ -399,16 +399,20 @@ fn zscan(keys: &Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
         reply.array(0);
         return Ok(());
     };
-    let options = ScanOptions::parse(args.from(3), None, keys.rules)?;
+    let options = ScanOptions::parse(args.from(3), (keys.rules >= 7).then_some(Own::NoScores), keys.rules)?;
     let (mut shown, mut found, mut text) = (Vec::new(), 0, Vec::new());
     let mut list = Reply::new(&mut shown, reply.proto());
     let mut show = |member: &[u8], score: f64| {
-        if options.wants(member) {
+        if !options.wants(member) {
+            return;
+        }
+        list.bulk(member);
+        found += 1;
+        if options.with_values {
             text.clear();
             write_double_shortest(&mut text, score);
-            list.bulk(member);
             list.bulk(&text);
-            found += 2;
+            found += 1;
         }
     };
     let next = match set {
