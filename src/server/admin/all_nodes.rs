@@ -211,8 +211,6 @@ fn about_clients(context: &Context, request: Args<'_>, out: &mut Vec<u8>) -> Res
     let mut session =
         Session::new(context.clients.remote(context.clock.now()), PortKind::default(), &context.users);
     match run(&mut session, context, request, &mut Reply::new(out, Proto::Resp2)) {
-        // The asking node knows the user. One that has not heard of it yet has no connection of it either.
-        Err(error) if error.0.starts_with("ERR No such user ") => Ok(()),
         Err(error) if error != NO_SUCH_CLIENT => Err(error),
         _ => Ok(()),
     }

@@ -347,6 +347,7 @@ impl<'a> Dispatch<'a> {
             Verdict::AwaitMove => Step::Retry(Obstacle::Move),
             Verdict::Monitor => {
                 self.session.monitors = true;
+                self.session.client.profile.lock().monitors = true;
                 self.server.monitors.add(self.outbox);
                 Step::Done
             }

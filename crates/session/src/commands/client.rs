@@ -9,8 +9,9 @@ use slotcast_wire::reply::{Proto, Reply};
 use crate::commands::client_tracking::{caching, on_or_off, redirection, tracking, tracking_state};
 use crate::context::Context;
 use crate::row::Row;
-use crate::shared::client_line::{Filter, Kind, line};
-use crate::shared::clients::Unblocked;
+use crate::shared::client_filter::{Filter, Purpose};
+use crate::shared::client_line::line;
+use crate::shared::clients::{REMOTE_ID, Unblocked};
 use crate::users::DEFAULT;
 use crate::verdict::Verdict;
 use crate::{Replies, Session};
@@ -181,28 +182,41 @@ fn own_line(
     Ok(Verdict::Replied)
 }
 
+fn read_filter<'a>(
+    session: &Session,
+    context: &Context,
+    args: Args<'a>,
+    purpose: Purpose,
+) -> Result<Filter<'a>, CommandError> {
+    let filter = Filter::parse(args.from(2), purpose, context.config.startup.databases)?;
+    // The node that passes a request on has checked its users, and this one may not have heard of them yet.
+    if session.client.id == REMOTE_ID {
+        return Ok(filter);
+    }
+    for user in filter.users() {
+        let exists = if session.port.sentinel { user == DEFAULT } else { context.users.exists(user) };
+        if !exists {
+            return Err(CommandError(format!("ERR No such user '{}'", String::from_utf8_lossy(user)).into()));
+        }
+    }
+    Ok(filter)
+}
+
 fn list(
     session: &mut Session,
     context: &Context,
     args: Args<'_>,
     reply: &mut Reply<'_>,
 ) -> Result<Verdict, CommandError> {
-    let filter = match (args.get(2), args.len()) {
-        (None, _) => Filter::default(),
-        (Some(option), 4) if option.eq_ignore_ascii_case(b"type") => {
-            Filter { kind: Some(Kind::parse(args.at(3))?), ..Filter::default() }
-        }
-        (Some(option), 4..) if option.eq_ignore_ascii_case(b"id") => {
-            let id = |arg| parse_i64(arg).ok_or(CommandError::text("ERR Invalid client ID"));
-            Filter { ids: args.from(3).iter().map(id).collect::<Result<_, _>>()?, ..Filter::default() }
-        }
-        _ => return Err(CommandError::SYNTAX),
-    };
+    let filter = read_filter(session, context, args, Purpose::List)?;
     session.show();
     let now = context.clock.now();
     let clients = context.connections(Some(session.port));
-    let lines: String =
-        clients.iter().filter(|client| filter.admits(client, now)).map(|client| line(client, now)).collect();
+    let lines: String = clients
+        .iter()
+        .filter(|client| filter.admits(client, session.client.id, now))
+        .map(|client| line(client, now))
+        .collect();
     reply.verbatim("txt", lines.as_bytes());
     Ok(Verdict::Replied)
 }
@@ -219,21 +233,17 @@ fn kill(
 ) -> Result<Verdict, CommandError> {
     let address_only = args.len() == 3;
     let filter = if address_only {
-        Filter { address: Some(String::from_utf8_lossy(args.at(2)).into_owned()), ..Filter::default() }
+        Filter::of_address(args.at(2))
     } else {
-        Filter::for_kill(args.from(2), session.client.id)?
+        read_filter(session, context, args, Purpose::Kill)?
     };
-    let exists =
-        |user: &[u8]| if session.port.sentinel { user == DEFAULT } else { context.users.exists(user) };
-    if let Some(user) = filter.user.as_ref().filter(|user| !exists(user.as_bytes())) {
-        return Err(CommandError(format!("ERR No such user '{user}'").into()));
-    }
+    session.show();
     let now = context.clock.now();
     // At either port: whoever throws a user out must not leave it a connection at the other. A Sentinel reaches only its own.
     let clients = context.connections(Some(session.port).filter(|port| port.sentinel));
     let mut verdict = Verdict::Replied;
     let mut killed = 0;
-    for client in clients.iter().filter(|client| filter.admits(client, now)) {
+    for client in clients.iter().filter(|client| filter.admits(client, session.client.id, now)) {
         killed += 1;
         if client.id == session.client.id {
             verdict = Verdict::Close;
@@ -344,8 +354,16 @@ fn no_touch(
     Ok(Verdict::Replied)
 }
 
-/// Valkey ignores what it doesn't know, and `redirect` is about replicas outside a cluster, which don't exist here.
-fn capa(_: &mut Session, _: &Context, _: Args<'_>, reply: &mut Reply<'_>) -> Result<Verdict, CommandError> {
+/// Valkey ignores what it doesn't know. `redirect` is about replicas outside a cluster, so here only the CAPA filter reads it.
+fn capa(
+    session: &mut Session,
+    _: &Context,
+    args: Args<'_>,
+    reply: &mut Reply<'_>,
+) -> Result<Verdict, CommandError> {
+    if args.from(2).iter().any(|word| word.eq_ignore_ascii_case(b"redirect")) {
+        session.client.profile.lock().follows_redirects = true;
+    }
     reply.ok();
     Ok(Verdict::Replied)
 }

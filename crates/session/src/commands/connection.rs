@@ -259,6 +259,7 @@ fn reset(
     let mut profile = session.client.profile.lock();
     profile.name.clear();
     (profile.no_evict, profile.no_touch) = (false, false);
+    profile.monitors = false;
     reply.simple("RESET");
     Ok(Verdict::Tracking)
 }

@@ -61,6 +61,7 @@ pub static SENTINEL: Row = Row::container("sentinel", SUBCOMMANDS)
                 "debug",
                 "flushconfig",
                 "is-master-down-by-addr",
+                "is-primary-down-by-addr",
                 "monitor",
                 "remove",
                 "set",
@@ -80,6 +81,8 @@ const SUBCOMMANDS: &[Row] = &[
         .docs("sentinel", "2.8.4", "O(1)", "Names another node as the master."),
     Row::new("get-master-addr-by-name", 3, master_address).flags(Flags::ADMIN)
         .docs("sentinel", "2.8.4", "O(1)", "Returns the master's host and port."),
+    Row::new("get-primary-addr-by-name", 3, master_address).flags(Flags::ADMIN)
+        .docs("sentinel", "8.0.0", "O(1)", "Valkey's name of GET-MASTER-ADDR-BY-NAME."),
     Row::new("master", 3, master).flags(Flags::ADMIN)
         .docs("sentinel", "2.8.4", "O(1)", "Describes the master."),
     Row::new("masters", 2, masters).flags(Flags::ADMIN)
@@ -88,6 +91,10 @@ const SUBCOMMANDS: &[Row] = &[
         .docs("sentinel", "6.2.0", "O(1)", "Returns this node's id."),
     Row::new("pending-scripts", 2, pending_scripts).flags(Flags::ADMIN)
         .docs("sentinel", "2.8.4", "O(1)", "Returns an empty list: a node runs no notification scripts."),
+    Row::new("primaries", 2, masters).flags(Flags::ADMIN)
+        .docs("sentinel", "8.0.0", "O(1)", "Valkey's name of MASTERS."),
+    Row::new("primary", 3, master).flags(Flags::ADMIN)
+        .docs("sentinel", "8.0.0", "O(1)", "Valkey's name of MASTER."),
     Row::new("replicas", 3, replicas).flags(Flags::ADMIN)
         .docs("sentinel", "5.0.0", "O(N) where N is the number of nodes", "Describes the replicas."),
     Row::new("reset", 3, reset).flags(Flags::ADMIN)

@@ -81,6 +81,10 @@ pub struct Profile {
     pub no_evict: bool,
     /// CLIENT NO-TOUCH.
     pub no_touch: bool,
+    /// MONITOR.
+    pub monitors: bool,
+    /// CLIENT CAPA REDIRECT.
+    pub follows_redirects: bool,
     /// What its buffers take.
     pub holdings: Holdings,
     /// It waits for an element, for copies, for news of a log.
@@ -94,6 +98,9 @@ pub struct Profile {
     /// The Unix socket that it has come to instead.
     pub unix_socket: Option<Box<str>>,
 }
+
+/// The id of the client that stands for a connection to another node.
+pub const REMOTE_ID: u64 = 0;
 
 /// How CLIENT UNBLOCK ends a wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -282,7 +289,7 @@ impl Clients {
     /// What stands for a connection to another node. It is in no list.
     pub fn remote(&self, now: Millis) -> Arc<Client> {
         let nowhere = SocketAddr::from(([0, 0, 0, 0], 0));
-        self.client(0, (nowhere, nowhere), now)
+        self.client(REMOTE_ID, (nowhere, nowhere), now)
     }
 
     fn client(&self, id: u64, (addr, local_addr): (SocketAddr, SocketAddr), now: Millis) -> Arc<Client> {

@@ -1,6 +1,7 @@
 //! What all sessions of a node share.
 
 pub mod allocator;
+pub(crate) mod client_filter;
 pub(crate) mod client_line;
 pub mod clients;
 pub(crate) mod copies;
