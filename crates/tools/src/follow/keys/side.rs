@@ -339,7 +339,7 @@ impl Side {
 }
 
 /// The name in a library's first line, `#!lua name=NAME`.
-fn library_name(text: &[u8]) -> Name {
+pub fn library_name(text: &[u8]) -> Name {
     let mut words =
         text.split(u8::is_ascii_whitespace).filter_map(|word| word.split_at_checked("name=".len()));
     words.find(|(key, _)| key.eq_ignore_ascii_case(b"name=")).map_or(text, |(_, name)| name).to_vec()

@@ -2,6 +2,7 @@
 
 pub mod findings;
 mod fit;
+mod libraries;
 mod modules;
 mod replication;
 mod room;
@@ -71,6 +72,7 @@ impl Preflight<'_> {
             (Ok(mut leaders), Start::New(shards)) => {
                 let needed = room::estimate(&masters, self.source.login(), Instant::now() + SAMPLE_TIME);
                 fit::check(&mut masters, &mut leaders, shards, &needed, findings);
+                libraries::check(&mut masters, &mut leaders, self.spool_dir.is_none(), findings);
                 if shards > 1 && !self.source.is_cluster() {
                     fit::check_keys_together(&masters, findings);
                 }
