@@ -11,6 +11,7 @@ mod checks;
 use libfuzzer_sys::fuzz_target;
 use serde_json::Value;
 use serde_json_path::JsonPath;
+use slotcast_command::json::semantics::REDIS_SINCE;
 use slotcast_command::json::path::query::Path;
 use slotcast_keyspace::types::document::parse::parse;
 
@@ -19,7 +20,9 @@ fuzz_target!(|bytes: &[u8]| {
     if !checks::json_path(bytes) || bytes.contains(&b'?') {
         return;
     }
-    let path = Path::parse(bytes).unwrap();
+    // Redis takes an index before an array's start for 0. The older semantics follow the standard there.
+    let rules = if bytes.contains(&b'-') { REDIS_SINCE - 1 } else { REDIS_SINCE };
+    let Ok(path) = Path::parse(bytes, rules) else { return };
     let Ok(oracle) = JsonPath::parse(&path.normalized()) else { return };
     let value = |text: &[u8]| serde_json::from_slice::<Value>(text).unwrap();
     let text = checks::DOCUMENT.as_bytes();

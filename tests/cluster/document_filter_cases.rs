@@ -71,9 +71,8 @@ pub fn what_never_fits_is_refused(port: u16) {
         }
     }
     client.says(&format!("DEL k; {multiply}; JSON.GET k $[7]"), "1; OK; -OOM; [7]");
-    client.says("JSON.SET k $ 7", "OK");
     let triples = multiply.replace("; JSON.SET", "").replace("JSON.SET", "JSON.MSET");
-    client.says(&format!("{triples}; JSON.GET k"), "-OOM; 7");
+    client.says(&format!("{triples}; JSON.GET k $[7]"), "-OOM; [7]");
     client.says("MULTI; JSON.SET k $ [1,2]; JSON.SET k $[*] 3; EXEC", "OK; QUEUED; QUEUED; [OK OK]");
     client.says("JSON.GET k; DEL k {k}kept", "[3,3]; 2");
     assert_eq!(figure_at(port, "evicted_keys"), evicted);

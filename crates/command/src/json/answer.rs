@@ -3,6 +3,7 @@
 use std::cell::Cell;
 
 use slotcast_keyspace::types::document::node::{Node, Shape};
+use slotcast_keyspace::types::document::root::Document;
 use slotcast_keyspace::types::document::text::{Style, print, print_scalar};
 use slotcast_wire::reply::{Proto, Reply};
 
@@ -24,7 +25,32 @@ pub enum Answer<'d> {
     Text(Node<'d>),
 }
 
+/// An answer that outlasts further edits of its document.
+pub enum KeptAnswer {
+    Scalar(Answer<'static>),
+    Text(Document),
+}
+
+impl KeptAnswer {
+    pub fn answer(&self) -> Answer<'_> {
+        match self {
+            Self::Scalar(answer) => *answer,
+            Self::Text(value) => Answer::Text(value.root()),
+        }
+    }
+}
+
 impl Answer<'_> {
+    pub fn keep(self) -> KeptAnswer {
+        KeptAnswer::Scalar(match self {
+            Answer::Null => Answer::Null,
+            Answer::Length(len) => Answer::Length(len),
+            Answer::Bool(value) => Answer::Bool(value),
+            Answer::Number(number) => Answer::Number(number),
+            Answer::Text(node) => return KeptAnswer::Text(Document::copy_of(node)),
+        })
+    }
+
     /// The most that it adds to a reply.
     pub fn size(self) -> usize {
         FRAME + if let Answer::Text(node) = self { node.text_size() } else { 0 }

@@ -40,16 +40,16 @@ pub fn get(keys: &Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome 
     };
     bulk_text(reply, |out| {
         if paths.len() > 1 {
-            return print_by_path(root, &paths, &style, out);
+            return print_by_path(root, &paths, keys.rules, &style, out);
         }
-        let path = Path::parse(paths.first().copied().unwrap_or(ROOT))?;
+        let path = Path::parse(paths.first().copied().unwrap_or(ROOT), keys.rules)?;
         print_matches(&path, &path.nodes(root)?, path.is_legacy(), (&style, 0), out)
     })
 }
 
 pub fn mget(keys: &Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
     let (last, start) = (args.len() - 1, reply.mark());
-    let path = Path::parse(args.at(last))?;
+    let path = Path::parse(args.at(last), keys.rules)?;
     let (mut searches, mut steps) = (BTreeMap::<_, Searches>::new(), 0);
     reply.array(last - 1);
     for key in args.to(last).from(1) {
@@ -71,16 +71,22 @@ pub fn mget(keys: &Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome
 }
 
 /// Prints an object with a member for each distinct path.
-fn print_by_path(root: Node<'_>, paths: &[&[u8]], style: &Style<'_>, out: &mut Vec<u8>) -> Outcome {
+fn print_by_path(
+    root: Node<'_>,
+    paths: &[&[u8]],
+    rules: u16,
+    style: &Style<'_>,
+    out: &mut Vec<u8>,
+) -> Outcome {
     // Each is parsed twice rather than kept, since a path may hold compiled patterns.
     let (mut are_legacy, mut seen, mut searches) = (true, BTreeSet::new(), Searches::default());
     for text in paths {
-        let path = Path::parse(text)?;
+        let path = Path::parse(text, rules)?;
         searches.admit(&path, root)?;
         are_legacy &= path.is_legacy();
     }
     for (nth, text) in paths.iter().filter(|text| seen.insert(**text)).enumerate() {
-        let path = Path::parse(text)?;
+        let path = Path::parse(text, rules)?;
         check_size(out.len(), [line_size(style, 1), style.space.len(), line_size(style, 0)].into_iter())?;
         out.push(if nth == 0 { b'{' } else { b',' });
         style.break_line(1, out);

@@ -13,10 +13,10 @@ use slotcast_wire::args::Args;
 use crate::argument::is_word;
 use crate::json::number::Operation;
 use crate::json::operand::{Operand, parse_all};
+use crate::json::path::matches::most_occurrences;
 use crate::json::path::query::Path;
-use crate::json::plan::{Edit, Plan, check_repeats};
+use crate::json::plan::{Edit, MAX_OCCURRENCES, Plan, check_repeats};
 use crate::json::searches::Searches;
-use crate::json::set::{Condition, assign};
 
 pub fn set(keys: &Locked<'_>, args: Args<'_>, ahead: u64) -> u64 {
     if args.get(4).is_some_and(|word| is_word(word, "nx")) {
@@ -30,35 +30,31 @@ pub fn set(keys: &Locked<'_>, args: Args<'_>, ahead: u64) -> u64 {
 
 /// Of all triples of one key. Those behind the last path that searches cannot multiply anything.
 pub fn mset(keys: &Locked<'_>, args: Args<'_>, ahead: u64) -> u64 {
-    let searches = |at: &usize| Path::parse_for_write(args.at(*at)).is_ok_and(|path| !path.is_plain());
+    let searches =
+        |at: &usize| Path::parse_for_write(args.at(*at), keys.rules).is_ok_and(|path| !path.is_plain());
     let Some(last) = (2..args.len() - 1).step_by(3).rfind(searches) else { return 0 };
     if ahead > 0 {
         return u64::MAX;
     }
-    let document = match keys.live(args.at(1)) {
-        Some(record) => record.value().of::<Document>().cloned(),
-        None => Some(Document::default()),
-    };
-    document.and_then(|document| multiplied_text(document, args.to(last + 2))).map_or(0, memory_for)
+    let text = keys.live(args.at(1)).and_then(|record| {
+        multiplied_text(record.value().of::<Document>()?.root(), args.to(last + 2), keys.rules)
+    });
+    text.map_or(0, memory_for)
 }
 
-/// Measures each triple that searches on what those before it have made of the document.
-fn multiplied_text(mut document: Document, args: Args<'_>) -> Option<usize> {
-    let (mut added, mut largest, mut searches) = (0, 0, Searches::default());
+/// Measures each triple that searches on the stored document, in which its path is resolved.
+fn multiplied_text(root: Node<'_>, args: Args<'_>, rules: u16) -> Option<usize> {
+    let mut added = 0;
+    let mut searches = Searches::default();
     for at in (2..args.len()).step_by(3) {
-        let (path, text) = (Path::parse_for_write(args.at(at)).ok()?, args.at(at + 1));
-        searches.admit(&path, document.root()).ok()?;
+        let path = Path::parse_for_write(args.at(at), rules).ok()?;
+        let value = Operand::parse(args.at(at + 1)).ok()?;
+        searches.admit(&path, root).ok()?;
         if !path.is_plain() {
-            let value = Operand::parse(text).ok()?;
-            let more = added_text(&path, document.root(), |_| Some(value.replacement()))?;
-            (added, largest) = (added + more, largest.max(document.root().text_size() + more));
-        }
-        if at + 2 < args.len() {
-            assign(&mut document, &path, text, Condition::Always).ok()?;
+            added += added_text(&path, root, |_| Some(value.replacement()))?;
         }
     }
-    // A triple may overwrite what another has added.
-    Some(added.min(largest))
+    Some(added.min(MAX_TEXT))
 }
 
 /// At most, every match gains the whole patch.
@@ -103,7 +99,7 @@ fn estimate(
     added: impl FnOnce(&Path<'_>, Node<'_>) -> Option<usize>,
 ) -> u64 {
     // JSON.STRAPPEND may come without a path.
-    let path = args.get(3).and_then(|_| Path::parse_for_write(args.at(2)).ok());
+    let path = args.get(3).and_then(|_| Path::parse_for_write(args.at(2), keys.rules).ok());
     let Some(path) = path.filter(|path| !path.is_plain()) else { return 0 };
     if ahead > 0 {
         return u64::MAX;
@@ -126,7 +122,9 @@ fn inserted_text(path: &Path<'_>, root: Node<'_>, values: Args<'_>) -> Option<us
 
 fn added_digits(path: &Path<'_>, root: Node<'_>, operation: Operation, operand: &[u8]) -> Option<usize> {
     let operand = Operand::parse(operand).ok()?;
-    added_text(path, root, |shape| operation.apply(shape, operand.shape()).ok()?.map(Edit::Set))
+    added_text(path, root, |shape| {
+        operation.apply(shape, operand.shape(), path.semantics()).ok()?.map(Edit::Set)
+    })
 }
 
 fn added_text<'v>(
@@ -134,11 +132,20 @@ fn added_text<'v>(
     root: Node<'_>,
     edit_for: impl Fn(Shape<'_>) -> Option<Edit<'v>>,
 ) -> Option<usize> {
+    let matches = path.find(root).ok()?;
+    let occurrences = most_occurrences(&matches);
     let mut plan = Plan::default();
-    for target in path.find(root).ok()? {
-        if let Some(edit) = edit_for(target.node.shape()) {
-            plan.add(target, edit);
+    let mut appended = 0;
+    for target in matches {
+        let Some(edit) = edit_for(target.node.shape()) else { continue };
+        // A plan counts a value once, but these edits add to it each time that it is matched.
+        if occurrences > 1 && matches!(edit, Edit::Append(_) | Edit::Insert { .. }) {
+            appended += edit.added();
+            if appended > MAX_TEXT || occurrences > MAX_OCCURRENCES {
+                return None;
+            }
         }
+        plan.add(target, edit);
     }
-    plan.validate(root).ok()
+    Some(plan.validate(root).ok()?.max(appended))
 }

@@ -59,7 +59,7 @@ fn look_up<'a, 'd>(
     args: Args<'a>,
     key: usize,
 ) -> Result<(Path<'a>, Option<Nodes<'d>>), CommandError> {
-    let path = Path::parse(last_path(args, key + 1)?)?;
+    let path = Path::parse(last_path(args, key + 1)?, keys.rules)?;
     let nodes =
         keys.get::<Document>(args.at(key))?.map(|document| path.nodes(document.root())).transpose()?;
     Ok((path, nodes))
@@ -156,7 +156,7 @@ pub fn arrindex(keys: &Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Out
     if args.len() > 6 {
         return Err(CommandError::arity("json.arrindex"));
     }
-    let (path, wanted) = (Path::parse(args.at(2))?, parse(args.at(3))?);
+    let (path, wanted) = (Path::parse(args.at(2), keys.rules)?, parse(args.at(3))?);
     let index = |at| args.get(at).map_or(Ok(0), integer);
     let (start, stop) = (index(4)?, index(5)?);
     let root = keys.get::<Document>(args.at(1))?.ok_or(NO_KEY)?.root();

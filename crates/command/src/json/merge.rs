@@ -1,4 +1,4 @@
-//! JSON.MERGE: the merge patches of RFC 7396.
+//! JSON.MERGE: the merge patches of RFC 7396. Unlike there, a patch that has no target is stored with its nulls.
 
 use slotcast_keyspace::locked::Locked;
 use slotcast_keyspace::types::collection::Collection;
@@ -8,14 +8,15 @@ use slotcast_keyspace::types::document::parse::parse;
 use slotcast_keyspace::types::document::root::Document;
 use slotcast_wire::args::Args;
 use slotcast_wire::reply::Reply;
-use smallvec::SmallVec;
 
 use crate::error::{CommandError, Outcome};
 use crate::json::error::NOT_AT_ROOT;
 use crate::json::number::is_identical;
-use crate::json::path::matches::Location;
+use crate::json::path::matches::{Location, distinct_locations};
 use crate::json::path::query::Path;
 use crate::json::plan::{check_depth, check_repeats, edit_document};
+use crate::json::relocation::Relocation;
+use crate::json::semantics::Semantics;
 use crate::json::set::add_member;
 
 const TOO_MANY: CommandError =
@@ -25,22 +26,22 @@ pub fn merge(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Ou
     if args.len() > 4 {
         return Err(CommandError::SYNTAX);
     }
-    let (path, patch) = (Path::parse_for_write(args.at(2))?, parse(args.at(3))?);
+    let path = Path::parse_for_write(args.at(2), keys.rules)?;
+    let patch = parse(args.at(3))?;
     let mut has_matched = false;
     let changed = edit_document(keys, args.at(1), |document| {
         if document.is_empty() {
-            *document = path.is_root().then(|| new_value(patch.root())).ok_or(NOT_AT_ROOT)?;
+            *document =
+                path.is_root().then(|| new_value(patch.root(), path.semantics())).ok_or(NOT_AT_ROOT)?;
             return Ok(1);
         }
-        let locations = path.find(document.root())?.into_iter().map(|target| target.location);
-        let mut locations: SmallVec<[Location; 1]> = locations.collect();
+        let mut locations = distinct_locations(path.find(document.root())?);
         has_matched = !locations.is_empty();
         if !has_matched {
-            return add_member(document, &path, new_value(patch.root()).root());
+            return add_member(document, &path, new_value(patch.root(), path.semantics()).root());
         }
-        locations.sort_unstable_by(|a, b| b.cmp(a));
-        locations.dedup();
-        merge_all(document, &mut locations, patch.root())
+        locations.reverse();
+        merge_all(document, &mut locations, patch.root(), path.semantics())
     })?;
     if has_matched || changed > 0 {
         reply.ok()
@@ -51,7 +52,10 @@ pub fn merge(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Ou
 }
 
 /// What a patch makes where there was nothing.
-fn new_value(patch: Node<'_>) -> Document {
+fn new_value(patch: Node<'_>, semantics: Semantics) -> Document {
+    if semantics == Semantics::Redis {
+        return Document::copy_of(patch);
+    }
     let mut value = Document::of(Shape::Null);
     merge_at(&mut value, &mut Location::new(), patch);
     value
@@ -62,6 +66,7 @@ fn merge_all(
     document: &mut Document,
     locations: &mut [Location],
     patch: Node<'_>,
+    semantics: Semantics,
 ) -> Result<usize, CommandError> {
     check_depth(locations.iter().map(Location::len).max().unwrap_or(0) + patch.depth())?;
     check_repeats(locations.iter(), patch.nodes())?;
@@ -71,12 +76,30 @@ fn merge_all(
     }
     // Only the result tells the exact size, so near the limit a clone keeps the way back.
     let original = (document.root().text_size() + most_added > MAX_TEXT).then(|| document.clone());
-    let changed = locations.iter_mut().map(|location| usize::from(merge_at(document, location, patch))).sum();
+    let are_nested = locations.windows(2).any(|pair| pair[0].starts_with(&pair[1]));
+    let changed = if are_nested && semantics == Semantics::Redis {
+        merge_outer_first(document, locations, patch)
+    } else {
+        locations.iter_mut().map(|location| usize::from(merge_at(document, location, patch))).sum()
+    };
     if let Some(original) = original.filter(|_| document.root().text_size() > MAX_TEXT) {
         *document = original;
         return Err(Invalid::TooLarge.into());
     }
     Ok(changed)
+}
+
+/// Patches a match before those inside it, which that may move or remove; how many have changed.
+fn merge_outer_first(document: &mut Document, descending: &[Location], patch: Node<'_>) -> usize {
+    let original = document.clone();
+    let mut relocation = Relocation::new(original.root());
+    let mut changed = 0;
+    for location in descending.iter().rev() {
+        if let Some(mut location) = relocation.find(location, document.root()) {
+            changed += usize::from(merge_at(document, &mut location, patch));
+        }
+    }
+    changed
 }
 
 /// Patches one value; whether it has changed.

@@ -10,13 +10,16 @@ mod get;
 mod growth;
 mod inspect;
 mod merge;
+mod mset;
 mod number;
 mod operand;
 pub mod path;
 mod plan;
+mod relocation;
 mod remove;
 pub(crate) mod rows;
 mod searches;
+pub mod semantics;
 mod set;
 #[cfg(test)]
 mod tests;

@@ -1,8 +1,9 @@
-//! The arithmetic of JSON.NUMINCRBY and JSON.NUMMULTBY: exact between integers, in doubles otherwise.
+//! The arithmetic of JSON.NUMINCRBY and JSON.NUMMULTBY: exact between signed integers, in doubles otherwise.
 
 use slotcast_keyspace::types::document::node::Shape;
 
 use crate::error::CommandError;
+use crate::json::semantics::Semantics;
 
 const OVERFLOW: CommandError = CommandError::text("ERR numeric overflow");
 const NOT_FINITE: CommandError = CommandError::text("ERR result is not a number");
@@ -15,14 +16,20 @@ pub enum Operation {
 
 impl Operation {
     /// The result, if both are numbers.
-    pub fn apply(self, left: Shape<'_>, right: Shape<'_>) -> Result<Option<Shape<'static>>, CommandError> {
-        if let Some((a, b)) = as_integer(left).zip(as_integer(right)) {
+    pub fn apply(
+        self,
+        left: Shape<'_>,
+        right: Shape<'_>,
+        semantics: Semantics,
+    ) -> Result<Option<Shape<'static>>, CommandError> {
+        let is_signed = matches!((left, right), (Shape::Int(_), Shape::Int(_)));
+        let is_exact = is_signed || semantics == Semantics::Format6;
+        if let Some((a, b)) = as_integer(left).zip(as_integer(right)).filter(|_| is_exact) {
             let exact = match self {
                 Self::Add => a + b,
                 Self::Multiply => a.saturating_mul(b),
             };
             // A signed counter stays signed, because RESP3 has no integer beyond that.
-            let is_signed = matches!((left, right), (Shape::Int(_), Shape::Int(_)));
             return match (i64::try_from(exact), u64::try_from(exact)) {
                 (Ok(result), _) => Ok(Some(Shape::Int(result))),
                 (_, Ok(result)) if !is_signed => Ok(Some(Shape::Uint(result))),

@@ -1,6 +1,6 @@
 //! The edits of one write: collected from its matches, checked against the limits together, and only then applied.
 //!
-//! A path can match a value twice, or inside another match. A value is edited once, and not at all if one around it is
+//! A path can match a value twice, or inside another match. A plan edits a value once, and not at all if one around it is
 //! overwritten. Edits run from the last location to the first, so none moves a value that is still to be edited.
 
 use std::ops::Range;
@@ -20,6 +20,9 @@ use crate::json::path::matches::{Location, Match};
 const MAX_REPEATED: usize = 1 << 20;
 /// Reaching a match through so many levels takes the time of another value.
 const LEVELS_PER_VALUE: usize = 16;
+
+/// How often a write may change one value, which may have to be copied each time. `$..a..b` stays within it in any document.
+pub const MAX_OCCURRENCES: usize = MAX_DEPTH;
 
 /// What happens to one match.
 #[derive(Clone)]
@@ -50,7 +53,7 @@ impl Edit<'_> {
     }
 
     /// Bytes of text that it puts in.
-    fn added(&self) -> usize {
+    pub fn added(&self) -> usize {
         match self {
             Edit::Set(shape) => shape.text_size(),
             Edit::Replace(value) => value.text_size(),

@@ -2,7 +2,7 @@
 
 use slotcast_keyspace::event::Class;
 
-use crate::json::{get, growth, inspect, merge, remove, set, update};
+use crate::json::{get, growth, inspect, merge, mset, remove, set, update};
 use crate::spec::{Command, Find, Flags, KeySpec, all_keys, one_key};
 
 const READ: &[KeySpec] = &[one_key("RO ACCESS")];
@@ -24,12 +24,12 @@ pub const ROWS: &[Command] = &[
         .allocates(growth::set)
         .keys(UPDATED)
         .docs("json", "1.0.0", BY_SIZE, "Sets the JSON values at a path, or creates a document."),
-    Command::write("json.mset", -4, set::mset)
+    Command::write("json.mset", -4, mset::mset)
         .event(Class::Module, "json.mset")
         .flags(Flags::DENYOOM)
         .allocates(growth::mset)
         .splits()
-        .validates(set::validate_mset)
+        .validates(mset::validate)
         .keys(&[all_keys("RW UPDATE", 3)])
         .docs("json", "2.6.0", BY_SIZE, "Sets JSON values in one or more keys."),
     Command::write("json.merge", -4, merge::merge)

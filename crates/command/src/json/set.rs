@@ -1,8 +1,6 @@
-//! JSON.SET and JSON.MSET.
+//! JSON.SET.
 
-use std::collections::BTreeMap;
-
-use slotcast_keyspace::locked::{Deadline, Locked};
+use slotcast_keyspace::locked::Locked;
 use slotcast_keyspace::types::collection::Collection;
 use slotcast_keyspace::types::document::node::Node;
 use slotcast_keyspace::types::document::root::Document;
@@ -15,10 +13,11 @@ use crate::json::error::NOT_AT_ROOT;
 use crate::json::operand::Operand;
 use crate::json::path::query::Path;
 use crate::json::plan::{Edit, Plan, edit_document};
-use crate::json::searches::Searches;
+use crate::json::semantics::Semantics;
 
 const NOT_STATIC: CommandError =
     CommandError::text("ERR wrong static path: only a path of names and indexes can add a member");
+const OUT_OF_RANGE: CommandError = CommandError::text("ERR array index out of range");
 
 #[derive(Clone, Copy, PartialEq)]
 pub enum Condition {
@@ -34,42 +33,10 @@ pub fn set(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outc
         5 if is_word(args.at(4), "xx") => Condition::IfPresent,
         _ => return Err(CommandError::SYNTAX),
     };
-    let path = Path::parse_for_write(args.at(2))?;
+    let path = Path::parse_for_write(args.at(2), keys.rules)?;
     match edit_document(keys, args.at(1), |document| assign(document, &path, args.at(3), condition))? {
         0 => reply.null(),
         _ => reply.ok(),
-    }
-    Ok(())
-}
-
-/// Works on clones, which share their pages: a triple sees what earlier ones did to its key, and may still fail them all.
-pub fn mset(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
-    if args.len() % 3 != 1 {
-        return Err(CommandError::arity("json.mset"));
-    }
-    let triples = (1..args.len()).step_by(3).map(|at| (args.at(at), args.at(at + 1), args.at(at + 2)));
-    let mut staged = BTreeMap::new();
-    for (key, path, value) in triples.clone() {
-        let (stored, path) = (keys.get::<Document>(key)?, Path::parse_for_write(path)?);
-        let (document, changed, searches) = staged
-            .entry(key)
-            .or_insert_with(|| (stored.cloned().unwrap_or_default(), 0, Searches::default()));
-        searches.admit(&path, document.root())?;
-        *changed += assign(document, &path, value, Condition::Always)?;
-    }
-    for (key, ..) in triples {
-        if let Some((document, 1.., _)) = staged.remove(key) {
-            keys.put(key, document, Deadline::Keep);
-        }
-    }
-    reply.ok();
-    Ok(())
-}
-
-pub fn validate_mset(args: Args<'_>) -> Outcome {
-    for at in (1..args.len()).step_by(3) {
-        Path::parse_for_write(args.at(at + 1))?;
-        Operand::parse(args.at(at + 2))?;
     }
     Ok(())
 }
@@ -93,6 +60,9 @@ pub fn assign(
         *document = value.into_document();
         return Ok(1);
     }
+    if condition == Condition::IfAbsent && !path.is_plain() && path.semantics() == Semantics::Redis {
+        return Err(NOT_STATIC);
+    }
     let matches = path.find(document.root())?;
     if forbids(!matches.is_empty()) {
         return Ok(0);
@@ -106,14 +76,18 @@ pub fn assign(
     plan.apply(document)
 }
 
+/// The member that a write adds where its path matches nothing.
+pub fn name_to_add<'p>(path: &'p Path<'_>) -> Result<&'p str, CommandError> {
+    if path.is_plain() { path.last_name().ok_or(OUT_OF_RANGE) } else { Err(NOT_STATIC) }
+}
+
 /// Adds the last name of a path that matches nothing, if the rest of it leads to an object; 1 if it did.
 pub fn add_member(document: &mut Document, path: &Path<'_>, value: Node<'_>) -> Result<usize, CommandError> {
-    let Some((name, object)) = path.last_name().zip(path.vacancies(document.root())?.pop()) else {
+    if path.semantics() == Semantics::Format6 && path.vacancies(document.root())?.is_empty() {
         return Ok(0);
-    };
-    if !path.is_plain() {
-        return Err(NOT_STATIC);
     }
+    let name = name_to_add(path)?;
+    let Some(object) = path.vacancies(document.root())?.pop() else { return Ok(0) };
     let mut plan = Plan::default();
     plan.add(object, Edit::Add(name, value));
     plan.apply(document)

@@ -137,6 +137,9 @@ fn a_value_counts_once_for_each_match() {
     }
     fixture.refuses(&format!("ARRAPPEND k $..a{}", " 0".repeat(2000)), "too many values");
     fixture.refuses(&format!("MERGE k $[*] {}", array("0", 2000)), "too many values");
+    fixture.refuses(&format!("ARRAPPEND k $[*,*].a{}", " 0".repeat(1000)), "too many values");
+    let twice = fixture.growth(&format!("STRAPPEND k $[*,*].s {}", string(1000)), 0);
+    assert!((2_000_000..4_000_000).contains(&twice), "{twice}");
     assert_eq!(fixture.growth("SET k $[0].s 1", 1), 0);
     for write in ["SET k $..*", "MERGE k $..*", "ARRAPPEND k $..a"] {
         let request = format!("{write} [{}]", string(MAX_TEXT / 1000));
@@ -158,9 +161,9 @@ fn replies_and_searches_are_bounded() {
         format!("MGET {}$", "k ".repeat(200)),
         format!("RESP k ${}", array("0", 200)),
         format!("OBJKEYS k ${}", array("2", 200)),
-        format!("ARRPOP k ${}", array("0", 200)),
     ];
     requests.iter().for_each(|request| fixture.refuses(request, "reply exceeds"));
+    fixture.refuses(&format!("ARRPOP k ${}", array("0", 200)), "too many times");
     fixture.refuses(&format!("ARRINDEX k ${} 1", array("0", 1000)), "path");
 }
 
@@ -178,13 +181,13 @@ fn one_request_cannot_search_a_large_document_without_end() {
 }
 
 #[test]
-fn a_triple_is_measured_on_what_earlier_ones_have_set() {
-    let (fixture, zeros, long) = (Fixture::new("[0]"), array("0", 1000), string(1000));
-    for triples in [
-        format!("k $ {zeros} k $[*] {long}"),
-        format!("{{k}}new $ {zeros} k $ 1 {{k}}new $[*] {long} {{k}}new $[0] 1"),
-        format!("k $[*] {zeros} k $[0][*] {long} k $[0][*] 0 k $[0][*] {long}"),
-    ] {
+fn a_triple_is_measured_on_the_stored_document() {
+    let zeros = array("0", 1000);
+    let fixture = Fixture::new(&zeros);
+    let long = string(1000);
+    for triples in
+        [format!("k $ {zeros} k $[*] {long}"), format!("k $[:500] {long} {{k}}new $ 1 k $[500:] {long}")]
+    {
         let growth = fixture.growth(&format!("MSET {triples}"), 0);
         assert!((1_000_000..2_000_000).contains(&growth), "{triples:.20}: {growth}");
     }
@@ -192,7 +195,7 @@ fn a_triple_is_measured_on_what_earlier_ones_have_set() {
     for refused in [" k $[*] 10".repeat(257), format!(" k $ {{ k $[*] {long}")] {
         assert_eq!(fixture.growth(&format!("MSET{refused}"), 0), 0);
     }
-    assert_eq!(fixture.document().root().text_size(), "[0]".len());
+    assert_eq!(fixture.document().root().text_size(), zeros.len());
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Random paths on random documents, against a model of RFC 9535 on `serde_json`'s values. The model parses nothing: each piece of a
 //! path is generated together with its meaning. Where the dialects differ (the order of booleans, two absent operands, operands with
-//! several values), nothing is generated.
+//! several values), nothing is generated. As in Redis, an index before the first element selects that one.
 
 use std::rc::Rc;
 
@@ -10,9 +10,10 @@ use rand::{RngExt, SeedableRng};
 use serde_json::{Value, json};
 use slotcast_command::json::path::error::PathError;
 use slotcast_command::json::path::query::Path;
+use slotcast_command::json::semantics::REDIS_SINCE;
 use slotcast_keyspace::types::document::parse::parse;
 
-const NAMES: [&str; 3] = ["a", "b", "é"];
+const NAMES: [&str; 3] = ["a", "b+", "é"];
 
 /// A selector's text, and the positions that it selects among a value's children.
 type Selector = (String, Rc<dyn Fn(&Value) -> Vec<usize>>);
@@ -112,7 +113,8 @@ impl Generator {
             }
             2 => {
                 let index = self.0.random_range(-4..4i64);
-                let positions = move |len: i64| (0..len).filter(move |at| [*at, at - len].contains(&index));
+                let positions =
+                    move |len: i64| (0..len).filter(move |at| [*at, at - len].contains(&index.max(-len)));
                 (
                     index.to_string(),
                     Rc::new(move |value| positions(len(value)).map(|at| at as usize).collect()),
@@ -185,7 +187,7 @@ fn agrees_with_the_model(seed: u64) -> Result<(), PathError> {
         let (mut text, mut expected) = (generator.pick(&["$", ""]).to_owned(), vec![(Vec::new(), &value)]);
         while !expected.is_empty() {
             expected = generator.segment(&mut text, expected);
-            let path = Path::parse_for_write(text.as_bytes())?;
+            let path = Path::parse_for_write(text.as_bytes(), REDIS_SINCE)?;
             let (matches, nodes) = (path.find(document.root())?, path.nodes(document.root())?);
             assert_eq!([matches.len(), nodes.len()], [expected.len(); 2], "{text} in {value}");
             for ((found, node), (location, _)) in matches.iter().zip(nodes).zip(&expected) {

@@ -13,7 +13,8 @@ pub const VOID: u64 = 0;
 /// What scripts have seen of one shard.
 #[derive(Debug)]
 pub struct Condition {
-    /// The [version](slotcast_base::version) that all nodes knew.
+    /// The [version](slotcast_base::version) that all nodes knew. The writes are logged under its rules, because
+    /// newer ones could give them another effect than the script has seen.
     pub rules: u16,
     /// How often the log's time had been shifted.
     pub shifts: u64,
@@ -35,5 +36,33 @@ impl Condition {
             true => put_follows(unseen, self.shifts, out),
             false => put_unchanged(self.shifts, &self.slots, out),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use slotcast_base::id::GroupId;
+    use slotcast_base::log_clock::LogTime;
+    use slotcast_base::time::Clock;
+    use slotcast_keyspace::effect::Nobody;
+
+    use super::*;
+    use crate::Shard;
+    use crate::log::piece::{Piece, PieceStep, Waiting};
+    use crate::log::proposal::decode;
+    use crate::log::proposer::{Head, Rehearse};
+
+    #[test]
+    fn a_script_that_spans_an_upgrade_is_logged_under_the_rules_that_it_ran_by() {
+        let shard = Arc::new(Shard::new(GroupId(1), Arc::new(Nobody), Clock::System, 1));
+        let condition = Condition { rules: 6, shifts: 0, import_switches: 0, slots: Vec::new() };
+        let mut units = Vec::new();
+        condition.put(VOID, &mut units);
+        let piece = Piece { steps: vec![PieceStep::Condition(Box::new(condition))], ..Piece::unasked() };
+        let head = Head { rules: 7, time: LogTime(1), seed: 1 };
+        let (_, entry) = shard.rehearse(&mut Waiting::from([(piece, units)]), head).unwrap();
+        assert_eq!(decode(&entry).unwrap().0, 6);
     }
 }

@@ -109,9 +109,10 @@ impl Rehearse for Shard {
     fn rehearse(self: Arc<Self>, waiting: &mut Waiting, head: Head) -> Option<(Vec<Piece>, Vec<u8>)> {
         if let Some(condition) = waiting.front()?.0.condition() {
             let unseen = self.check(condition);
+            let rules = condition.rules;
             let (piece, mut units) = waiting.pop_front()?;
             let mut entry = Vec::with_capacity(proposal::header_len() + units.len());
-            proposal::begin(head.rules, head.time, head.seed, &mut entry);
+            proposal::begin(rules, head.time, head.seed, &mut entry);
             proposal::set_unseen(&mut units, unseen);
             entry.extend_from_slice(&units);
             return Some((vec![piece], entry));

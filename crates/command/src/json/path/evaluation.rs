@@ -35,6 +35,10 @@ pub(super) fn plain_child<'d>(node: Node<'d>, selector: &Selector<'_>) -> Option
                 usize::try_from(if *index < 0 { index + node.len() as i64 } else { *index }).ok()?;
             Some((position, node.child(position)?))
         }
+        Selector::FromEnd(distance) if matches!(node.shape(), Shape::Array) => {
+            let position = node.len().saturating_sub(*distance);
+            Some((position, node.child(position)?))
+        }
         _ => None,
     }
 }
@@ -100,7 +104,7 @@ impl<'d> Evaluation<'d> {
                 self.budget.charge_bytes(name.len())?;
                 self.enter(plain_child(node, selector), follow)
             }
-            Selector::Index(_) => self.enter(plain_child(node, selector), follow),
+            Selector::Index(_) | Selector::FromEnd(_) => self.enter(plain_child(node, selector), follow),
             Selector::Wildcard => self.enter(children(), follow),
             Selector::Slice(_) if node.shape() != Shape::Array => Ok(false),
             Selector::Slice(slice) => {
@@ -140,6 +144,7 @@ impl<'d> Evaluation<'d> {
     fn holds(&mut self, condition: &Condition<'_>, current: Node<'d>) -> Found {
         self.budget.charge_step()?;
         match condition {
+            Condition::Always => Ok(true),
             Condition::Any(parts) => any(parts, |part| self.holds(part, current)),
             Condition::All(parts) => Ok(!any(parts, |part| Ok(!self.holds(part, current)?))?),
             Condition::Not(inner) => Ok(!self.holds(inner, current)?),

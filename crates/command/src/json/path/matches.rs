@@ -22,3 +22,21 @@ pub struct Match<'d> {
 
 /// Matches in the order of a reply. A node can occur twice (`$[0,0]`), and inside another match (`$..*`).
 pub type Matches<'d> = SmallVec<[Match<'d>; 1]>;
+
+/// The locations of the matches, ascending and each once.
+pub fn distinct_locations(matches: Matches<'_>) -> SmallVec<[Location; 1]> {
+    let mut locations: SmallVec<[Location; 1]> = matches.into_iter().map(|found| found.location).collect();
+    locations.sort_unstable();
+    locations.dedup();
+    locations
+}
+
+/// How often the most frequent node occurs among the matches.
+pub fn most_occurrences(matches: &[Match<'_>]) -> usize {
+    if matches.is_sorted_by(|a, b| a.location < b.location) {
+        return matches.len().min(1);
+    }
+    let mut locations = Vec::from_iter(matches.iter().map(|found| &found.location));
+    locations.sort_unstable();
+    locations.chunk_by(|a, b| a == b).map(<[_]>::len).max().unwrap_or(0)
+}

@@ -8,15 +8,18 @@
 //! selector  = string | "*" | index | index? ":" index? (":" index?)? | "?" any
 //! any       = all ("||" all)*
 //! all       = condition ("&&" condition)*
-//! condition = "!" condition | "(" any ")" | query | operand operator operand
+//! condition = "!" condition | "(" any ")" | operand | operand operator operand
 //! operand   = query | string | number | "true" | "false" | "null"
 //! query     = ("@" | "$") bare? segment*
 //! ```
+
+use slotcast_keyspace::types::document::node::Shape;
 
 use crate::json::path::error::{MAX_NESTING, PathError};
 use crate::json::path::pattern::Compiler;
 use crate::json::path::scanner::Scanner;
 use crate::json::path::syntax::{Condition, Operand, Operator, Selector, Selectors, Slice};
+use crate::json::semantics::Semantics;
 
 /// Each stands before its prefixes.
 const OPERATORS: [(&str, Operator); 5] = [
@@ -34,16 +37,18 @@ pub(super) fn is_legacy(text: &str) -> bool {
 /// Appends the selectors of a path. Without a compiler, `=~` is refused.
 pub(super) fn parse<'a>(
     text: &'a str,
+    semantics: Semantics,
     compiler: Option<Compiler>,
     selectors: &mut Selectors<'a>,
 ) -> Result<(), PathError> {
     if matches!(text, "." | "$") {
         return Ok(());
     }
-    let mut parser = Parser { scanner: Scanner::new(text), nesting: 0, compiler };
+    let mut parser = Parser { scanner: Scanner::new(text), semantics, nesting: 0, compiler };
     if !is_legacy(text) {
         parser.scanner.eat_adjacent("$");
     }
+    parser.skip_space();
     parser.segments(|selector| selectors.push(selector))?;
     if parser.scanner.peek().is_some() || selectors.is_empty() {
         return Err(parser.scanner.expected("'.' or '['"));
@@ -53,6 +58,7 @@ pub(super) fn parse<'a>(
 
 struct Parser<'a> {
     scanner: Scanner<'a>,
+    semantics: Semantics,
     nesting: usize,
     compiler: Option<Compiler>,
 }
@@ -66,6 +72,7 @@ impl<'a> Parser<'a> {
         }
         while matches!(self.scanner.peek(), Some(b'.' | b'[')) {
             let descends = self.scanner.eat_adjacent(".") && self.scanner.eat_adjacent(".");
+            self.skip_space();
             let selector = match self.bare() {
                 Some(selector) => selector,
                 None => self.brackets()?,
@@ -75,9 +82,17 @@ impl<'a> Parser<'a> {
         Ok(())
     }
 
+    /// Redis allows space behind a dot, also behind the one that a legacy path leaves out.
+    #[inline]
+    fn skip_space(&mut self) {
+        if self.semantics == Semantics::Redis {
+            self.scanner.peek();
+        }
+    }
+
     #[inline]
     fn bare(&mut self) -> Option<Selector<'a>> {
-        match self.scanner.name() {
+        match self.scanner.name(self.semantics) {
             Some(name) => Some(Selector::Name(name.into())),
             None if self.scanner.eat_adjacent("*") => Some(Selector::Wildcard),
             None => None,
@@ -112,6 +127,8 @@ impl<'a> Parser<'a> {
             let end = self.scanner.index()?;
             let step = if self.scanner.eat(":") { self.scanner.index()? } else { None };
             Ok(Selector::Slice(Box::new(Slice { start, end, step: step.unwrap_or(1) })))
+        } else if let (Some(index @ ..0), Semantics::Redis) = (start, self.semantics) {
+            Ok(Selector::FromEnd(usize::try_from(index.unsigned_abs()).unwrap_or(usize::MAX)))
         } else if let Some(index) = start {
             Ok(Selector::Index(index))
         } else if let Some(name) = self.scanner.string()? {
@@ -160,6 +177,9 @@ impl<'a> Parser<'a> {
             Ok(Condition::Compare(left, *operator, self.operand()?))
         } else if matches!(left, Operand::Relative(_) | Operand::Absolute(_)) {
             Ok(Condition::Exists(left))
+        } else if self.semantics == Semantics::Redis && !matches!(left, Operand::Scalar(Shape::Bool(false))) {
+            // `false` stays refused, because it holds in some releases of Redis and not in others.
+            Ok(Condition::Always)
         } else {
             Err(self.scanner.expected("a comparison"))
         }

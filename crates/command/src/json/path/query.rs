@@ -13,37 +13,48 @@ use crate::json::path::matches::{Location, Match, Matches};
 use crate::json::path::parser;
 use crate::json::path::pattern::Compiler;
 use crate::json::path::syntax::{Selector, Selectors};
+use crate::json::semantics::Semantics;
 
 /// A JSONPath or a legacy path.
 #[derive(Debug)]
 pub struct Path<'a> {
     text: &'a str,
+    semantics: Semantics,
     selectors: Selectors<'a>,
 }
 
 impl<'a> Path<'a> {
-    /// The path of a read.
+    /// The path of a read, under the rules of a format version.
     #[inline]
-    pub fn parse(text: &'a [u8]) -> Result<Self, PathError> {
-        Self::parse_with(text, Some(Compiler::default()))
+    pub fn parse(text: &'a [u8], rules: u16) -> Result<Self, PathError> {
+        Self::parse_with(text, Semantics::of(rules), Some(Compiler::default()))
     }
 
     /// The path of a write. It may not have `=~`, on which replicas with different builds could disagree.
     #[inline]
-    pub fn parse_for_write(text: &'a [u8]) -> Result<Self, PathError> {
-        Self::parse_with(text, None)
+    pub fn parse_for_write(text: &'a [u8], rules: u16) -> Result<Self, PathError> {
+        Self::parse_with(text, Semantics::of(rules), None)
     }
 
     #[inline]
-    fn parse_with(text: &'a [u8], compiler: Option<Compiler>) -> Result<Self, PathError> {
+    fn parse_with(
+        text: &'a [u8],
+        semantics: Semantics,
+        compiler: Option<Compiler>,
+    ) -> Result<Self, PathError> {
         if text.len() > MAX_PATH {
             return Err(PathError::TooLong);
         }
         let text = str::from_utf8(text)
             .map_err(|error| PathError::Syntax { offset: error.valid_up_to(), expected: "UTF-8" })?;
-        let mut path = Self { text, selectors: Selectors::new() };
-        parser::parse(text, compiler, &mut path.selectors)?;
+        let mut path = Self { text, semantics, selectors: Selectors::new() };
+        parser::parse(text, semantics, compiler, &mut path.selectors)?;
         Ok(path)
+    }
+
+    /// The semantics of its request.
+    pub fn semantics(&self) -> Semantics {
+        self.semantics
     }
 
     /// As it was given.
@@ -116,10 +127,16 @@ impl<'a> Path<'a> {
         }
     }
 
+    /// The matches of all but its last selector.
+    pub fn parents<'d>(&self, root: Node<'d>) -> Result<Matches<'d>, PathError> {
+        let [to_parents @ .., _] = &self.selectors[..] else { return Ok(Matches::new()) };
+        find(to_parents, root)
+    }
+
     /// The objects in which it would match if they had its [last name](Self::last_name).
     pub fn vacancies<'d>(&self, root: Node<'d>) -> Result<Matches<'d>, PathError> {
-        let [to_parents @ .., Selector::Name(name)] = &self.selectors[..] else { return Ok(Matches::new()) };
-        let mut parents = find(to_parents, root)?;
+        let Some(name) = self.last_name() else { return Ok(Matches::new()) };
+        let mut parents = self.parents(root)?;
         parents.retain(|Match { node, .. }| {
             node.shape() == Shape::Object && node.member(name.as_bytes()).is_none()
         });
@@ -148,6 +165,7 @@ fn find<'d>(selectors: &[Selector<'_>], root: Node<'d>) -> Result<Matches<'d>, P
 mod tests {
     use std::borrow::Cow;
 
+    use slotcast_base::version::NEWEST;
     use slotcast_keyspace::types::document::limits::MAX_DEPTH;
     use slotcast_keyspace::types::document::parse::parse;
     use slotcast_keyspace::types::document::text::{Style, print};
@@ -159,7 +177,7 @@ mod tests {
     fn found(document: &str, path: &str) -> Result<String, PathError> {
         let document = parse(document.as_bytes()).unwrap();
         let mut out = Vec::new();
-        for node in Path::parse(path.as_bytes())?.nodes(document.root())? {
+        for node in Path::parse(path.as_bytes(), NEWEST)?.nodes(document.root())? {
             print(node, &Style::default(), 0, &mut out);
             out.push(b' ');
         }
@@ -193,8 +211,8 @@ mod tests {
             ("..b", "$..b", "[1,2]"),
             ("*.b", "$.*.b", "[1,2]"),
         ] {
-            let path = Path::parse(legacy.as_bytes()).unwrap();
-            assert!(path.is_legacy() && !Path::parse(modern.as_bytes()).unwrap().is_legacy());
+            let path = Path::parse(legacy.as_bytes(), NEWEST).unwrap();
+            assert!(path.is_legacy() && !Path::parse(modern.as_bytes(), NEWEST).unwrap().is_legacy());
             assert_eq!(path.normalized(), modern);
             check(document, &[(legacy, expected), (modern, expected)]);
         }
@@ -219,6 +237,17 @@ mod tests {
     }
 
     #[test]
+    fn a_bare_name_takes_every_sign_that_redis_takes() {
+        for sign in "-_`~+#%$^/:".chars() {
+            let name = format!("{sign}a{sign}");
+            let document = format!(r#"{{"{name}":{{"{name}":1}}}}"#);
+            for path in ["$.N.N", "N.N", " N . N ", "$.. N.*", "$[?(@.N==1)]. *", "$[?@N]. ['N']"] {
+                check(&document, &[(&path.replace('N', &name), "1")]);
+            }
+        }
+    }
+
+    #[test]
     fn an_error_tells_where_the_path_goes_wrong() {
         for (good, bad) in [
             ("", ""),
@@ -233,7 +262,7 @@ mod tests {
             ("$['a]", ""),
             (r"$['\ud83d", "']"),
             ("$[?(@.a", "=1)]"),
-            ("$[?1", "]"),
+            ("$[?false", "]"),
             ("$[?@>", "1e999]"),
             ("$[?@>", "nan]"),
         ] {
@@ -243,13 +272,14 @@ mod tests {
                 "{good}: {error}"
             );
         }
-        let error = Path::parse(b"$.\xff").unwrap_err();
+        let error = Path::parse(b"$.\xff", NEWEST).unwrap_err();
         assert_eq!(error.to_string(), "invalid JSON path: expected UTF-8 at position 3");
     }
 
     #[test]
     fn huge_indexes_do_not_overflow() {
-        for (path, expected) in [("$[N,-N]", ""), ("$[-N:N]", "1 2 3"), ("$[1::N]", "2"), ("$[N:-N:-N]", "3")]
+        for (path, expected) in
+            [("$[N,-N]", "1"), ("$[-N:N]", "1 2 3"), ("$[1::N]", "2"), ("$[N:-N:-N]", "3")]
         {
             check("[1,2,3]", &[(&path.replace('N', &"9".repeat(30)), expected)]);
         }
@@ -291,9 +321,9 @@ mod tests {
         );
         assert_eq!(found(document, "$[?@=~'(']"), Err(PathError::Pattern));
         for path in ["$[?@=~'a']", "$[?@[?!(@=~$.p)]]"] {
-            assert_eq!(Path::parse_for_write(path.as_bytes()).err(), Some(PathError::PatternInWrite));
+            assert_eq!(Path::parse_for_write(path.as_bytes(), NEWEST).err(), Some(PathError::PatternInWrite));
         }
-        assert!(Path::parse_for_write(b"$[?@=='=~']").is_ok());
+        assert!(Path::parse_for_write(b"$[?@=='=~']", NEWEST).is_ok());
     }
 
     #[test]
@@ -342,16 +372,20 @@ mod tests {
     fn the_budget_grows_with_the_document() {
         let document = parse(array(r#"{"a":[1,"xy"]}"#, 20_000).as_bytes()).unwrap();
         for (path, count) in [("$..*", 80_000), ("$..[?@.a[0]>0&&@.a[1]=~'^x'&&@==$[0]]", 20_000)] {
-            assert_eq!(Path::parse(path.as_bytes()).unwrap().find(document.root()).unwrap().len(), count);
+            assert_eq!(
+                Path::parse(path.as_bytes(), NEWEST).unwrap().find(document.root()).unwrap().len(),
+                count
+            );
         }
     }
 
     #[test]
     fn a_plain_path_stays_on_the_stack() {
         let document = parse(br#"{"x":0,"a":{"b c":[[[[[[1,2]]]]]]}}"#).unwrap();
-        let path = Path::parse(b"$.a['b c'][0][0][0][0][0][-1]").unwrap();
-        let borrows =
-            |selector: &Selector| matches!(selector, Selector::Name(Cow::Borrowed(_)) | Selector::Index(_));
+        let path = Path::parse(b"$.a['b c'][0][0][0][0][0][-1]", NEWEST).unwrap();
+        let borrows = |selector: &Selector| {
+            matches!(selector, Selector::Name(Cow::Borrowed(_)) | Selector::Index(_) | Selector::FromEnd(_))
+        };
         assert!(path.is_plain() && !path.selectors.spilled() && path.selectors.iter().all(borrows));
         let matches = path.find(document.root()).unwrap();
         assert_eq!(matches[0].location[..], [1, 0, 0, 0, 0, 0, 0, 1]);
@@ -362,7 +396,7 @@ mod tests {
     fn only_objects_without_the_last_name_are_vacant() {
         let document = parse(br#"[{"a":1},{},[],2,{"b":1}]"#).unwrap();
         let vacant = |path: &str| -> Vec<usize> {
-            let parents = Path::parse(path.as_bytes()).unwrap().vacancies(document.root()).unwrap();
+            let parents = Path::parse(path.as_bytes(), NEWEST).unwrap().vacancies(document.root()).unwrap();
             parents.into_iter().flat_map(|parent| parent.location).collect()
         };
         assert_eq!(vacant("$[*].a"), [1, 4]);

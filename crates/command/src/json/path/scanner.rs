@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use slotcast_keyspace::types::document::node::Shape;
 
 use crate::json::path::error::PathError;
+use crate::json::semantics::Semantics;
 
 /// The bytes of a name without quotes: all but white space, control characters and what means something in a path.
 static IN_NAME: [bool; 256] = {
@@ -14,7 +15,7 @@ static IN_NAME: [bool; 256] = {
         table[byte] = true;
         byte += 1;
     }
-    let mut reserved: &[u8] = b".[](){}*+,?'\"\\=<>!&|\x7f";
+    let mut reserved: &[u8] = b".[](){}*,?'\"\\=<>!&|\x7f";
     while let [first, rest @ ..] = reserved {
         table[*first as usize] = false;
         reserved = rest;
@@ -68,8 +69,9 @@ impl<'a> Scanner<'a> {
 
     /// A name without quotes.
     #[inline]
-    pub(super) fn name(&mut self) -> Option<&'a str> {
-        Some(self.take_while(|byte| IN_NAME[usize::from(byte)])).filter(|name| !name.is_empty())
+    pub(super) fn name(&mut self, semantics: Semantics) -> Option<&'a str> {
+        let fits = |byte| IN_NAME[usize::from(byte)] && (byte != b'+' || semantics == Semantics::Redis);
+        Some(self.take_while(fits)).filter(|name| !name.is_empty())
     }
 
     /// An index, if one is next. It saturates, since no array is that long.

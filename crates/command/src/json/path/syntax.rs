@@ -14,8 +14,10 @@ pub(super) type Selectors<'a> = SmallVec<[Selector<'a>; INLINE_LEVELS]>;
 #[derive(Debug)]
 pub(super) enum Selector<'a> {
     Name(Cow<'a, str>),
-    /// From the end, if negative.
+    /// From the end if negative, which it is only in the semantics of format 6.
     Index(i64),
+    /// So many elements before the end, or the first element of a shorter array.
+    FromEnd(usize),
     Wildcard,
     Slice(Box<Slice>),
     Filter(Box<Condition<'a>>),
@@ -27,7 +29,7 @@ pub(super) enum Selector<'a> {
 impl Selector<'_> {
     /// Whether it selects one child at most.
     pub(super) fn is_plain(&self) -> bool {
-        matches!(self, Self::Name(_) | Self::Index(_))
+        matches!(self, Self::Name(_) | Self::Index(_) | Self::FromEnd(_))
     }
 }
 
@@ -55,6 +57,8 @@ impl Slice {
 
 #[derive(Debug)]
 pub(super) enum Condition<'a> {
+    /// A literal alone.
+    Always,
     Any(Vec<Condition<'a>>),
     All(Vec<Condition<'a>>),
     Not(Box<Condition<'a>>),

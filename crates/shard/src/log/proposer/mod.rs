@@ -295,7 +295,8 @@ impl Proposer {
         if units.len() > parts::MAX_BYTES {
             return refuse([piece]);
         }
-        let parts = parts::cut(self.version(), &units);
+        let rules = piece.condition().map_or(self.version(), |condition| condition.rules);
+        let parts = parts::cut(rules, &units);
         let compared = ComparedKeys::of(&units);
         let writes = WriteSet::of_parts(&units, parts.back().map_or(0, Vec::len));
         drop(units);

@@ -4,6 +4,7 @@ pub mod findings;
 mod fit;
 mod libraries;
 mod modules;
+mod older_target;
 mod replication;
 mod room;
 mod server;
@@ -75,6 +76,9 @@ impl Preflight<'_> {
                 libraries::check(&mut masters, &mut leaders, self.spool_dir.is_none(), findings);
                 if shards > 1 && !self.source.is_cluster() {
                     fit::check_keys_together(&masters, findings);
+                }
+                if let Some(leader) = leaders.first_mut().filter(|_| self.spool_dir.is_some()) {
+                    older_target::check(&masters, leader, findings);
                 }
             }
             (Ok(_), Start::Resumed) => {}

@@ -1,0 +1,20 @@
+//! What a JSON request means, by the format version of the log entry that holds it.
+
+/// The first format version whose JSON commands have Redis's effects.
+pub const REDIS_SINCE: u16 = 7;
+
+/// The differences are listed in docs/upgrade.md.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Semantics {
+    /// Frozen: old logs, and the replicas of a cluster that is being upgraded, depend on each result.
+    Format6,
+    /// Those of RedisJSON 8.
+    Redis,
+}
+
+impl Semantics {
+    /// The semantics under a request's `rules`.
+    pub fn of(rules: u16) -> Self {
+        if rules >= REDIS_SINCE { Self::Redis } else { Self::Format6 }
+    }
+}
