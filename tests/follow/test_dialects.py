@@ -188,9 +188,16 @@ def test_libraries_survive_an_import_a_failover_and_a_backup() -> None:
 
 
 def test_fields_survive_an_import_a_failover_and_a_backup() -> None:
+    fields_survive(["HGETEX h FIELDS 1 ex PERSIST", f"HPEXPIREAT h {FUTURE_MS} FIELDS 2 nx ex NX", "HSETEX h FIELDS 1 nx 7 FXX EX 50000"])
+
+
+def long_test_fields_survive_with_further_options() -> None:
+    fields_survive(requests_with_trailing_options()[::5])
+
+
+def fields_survive(requests: list[str]) -> None:
     source = Redis("redis8")
     target = SlotcastCluster(shards=1)
-    requests = requests_with_trailing_options()[::5]
 
     def write(prefix: str, side: Side = source) -> None:
         for request in requests:
