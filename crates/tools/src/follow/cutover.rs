@@ -74,7 +74,7 @@ impl Mark {
     }
 
     fn is_reached_by(&self, point: &Point) -> bool {
-        self.history.contains(&point.id, point.reach) && point.offset >= self.history.offset
+        point.translated(&self.history).is_some_and(|point| point.offset >= self.history.offset)
     }
 }
 
@@ -85,7 +85,7 @@ fn marks(source: &Source) -> Result<Vec<Mark>, String> {
 
 /// What `--finish` says of a source that it cannot ask.
 pub fn unreachable(why: &str) -> String {
-    format!("{why}. The import stays open. {IF_LOST}")
+    format!("{why}. The import stays open; run --finish again when the source answers. {IF_LOST}")
 }
 
 /// A master under CLIENT PAUSE looks quiet, but acknowledges the writes that it holds when the pause ends.
@@ -198,7 +198,7 @@ impl Cutover<'_> {
                     continue;
                 }
                 // Following it would replace the target's keys, which may be the better ones.
-                if point.is_some_and(|point| !mark.history.contains(&point.id, point.reach)) {
+                if point.is_some_and(|point| point.translated(&mark.history).is_none()) {
                     return Err(format!(
                         "the target has writes that the source no longer knows, as after a restart or a failover; \
                          `slotcast follow SOURCE URL` copies it again. {IF_LOST}"
@@ -265,8 +265,8 @@ pub fn finish_without_source(
                     `slotcast backup`, and give the import up with --abort"
             .into());
     }
-    let reached = offsets(&statuses);
-    if reached != offsets(&earlier) {
+    let reached = last_writes(&statuses);
+    if reached != last_writes(&earlier) {
         return Err("writes of the source still arrive; run this again when they have stopped".into());
     }
     end(importer, id)?;
@@ -285,9 +285,11 @@ pub fn finish_without_source(
     })
 }
 
-fn offsets(statuses: &[Status]) -> Vec<(&[u8], (u64, u64))> {
+/// Each shard's last write of each master, with the slices applied of it. A surviving master's pings and messages do not count.
+fn last_writes(statuses: &[Status]) -> Vec<(&[u8], (u64, u64))> {
     let streams = statuses.iter().flat_map(|status| &status.sources);
-    streams.filter_map(|stream| Some((&stream.name[..], Point::of(&stream.position)?.rank()))).collect()
+    let points = streams.filter_map(|stream| Some((&stream.name[..], Point::of(&stream.position)?)));
+    points.map(|(name, point)| (name, (point.last_write, point.slices))).collect()
 }
 
 /// Gives the import up, without asking the source, and says what is left. Keys that clients may have written to are never removed.

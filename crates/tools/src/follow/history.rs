@@ -30,6 +30,12 @@ impl History {
         id == self.id || self.previous.as_ref().is_some_and(|(previous, end)| id == previous && offset < *end)
     }
 
+    /// How many bytes of the stream with this id it shares, if that is its predecessor's.
+    pub fn inherited(&self, id: &str) -> Option<u64> {
+        let (_, end) = self.previous.as_ref().filter(|(previous, _)| previous == id)?;
+        end.checked_sub(1)
+    }
+
     /// Whether the id is this master's or its predecessor's.
     pub fn knows(&self, id: &str) -> bool {
         self.contains(id, 0)

@@ -85,8 +85,9 @@ pub fn shares_history(source: &Source, master: &Master, statuses: &[Status]) -> 
     let history =
         || History::of(&source.connect(master, PATIENCE).ok()?.1.attempt(&["INFO", "replication"]).ok()?);
     !points.is_empty()
-        && history()
-            .is_some_and(|history| points.iter().all(|point| history.contains(&point.id, point.offset)))
+        && history().is_some_and(|history| {
+            points.iter().all(|point| history.contains(&point.id, point.last_write.min(point.offset)))
+        })
 }
 
 /// The state of all shards together.

@@ -12,6 +12,8 @@ use crate::follow::rewrite::{Rewriter, label};
 const CHUNK_BYTES: usize = 240 << 10;
 /// A longer command comes from the rewriter in slices, which go in several batches.
 const WHOLE_COMMAND_BYTES: usize = 1 << 20;
+/// The commands of a stream that change no key. A failover may lose them.
+const NO_WRITES: [&str; 7] = ["PING", "PUBLISH", "SPUBLISH", "REPLCONF", "SELECT", "MULTI", "EXEC"];
 
 /// Requests that the outbox does not have yet.
 pub struct Pending<'a> {
@@ -85,7 +87,8 @@ impl<'a> Batcher<'a> {
     /// For a stream that begins at the lowest of the shards' points; `None` without a shard.
     pub fn new(pending: Pending<'a>, rewriter: &'a Rewriter, starts: Vec<Point>) -> Option<Self> {
         let lowest = starts.iter().min_by_key(|point| point.rank())?;
-        let at = Point::new(lowest.id.clone(), lowest.offset, lowest.database);
+        let last_write = lowest.last_write.min(lowest.offset);
+        let at = Point { last_write, ..Point::new(lowest.id.clone(), lowest.offset, lowest.database) };
         Some(Self {
             pending,
             rewriter,
@@ -114,6 +117,9 @@ impl<'a> Batcher<'a> {
     /// Takes the next command, which has `length` bytes in the stream.
     pub fn command(&mut self, args: Args<'_>, length: usize) -> Result<(), String> {
         let is = |name: &str| args.name().eq_ignore_ascii_case(name.as_bytes());
+        if !NO_WRITES.into_iter().any(is) {
+            self.at.last_write = self.at.offset + length as u64;
+        }
         if is("SELECT") {
             let database = args.get(1).and_then(parse_i64).and_then(|number| number.try_into().ok());
             self.at.database = database.ok_or("the source has sent a SELECT without a database")?;

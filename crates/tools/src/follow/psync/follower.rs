@@ -157,7 +157,11 @@ impl Follower<'_> {
     fn session(&self, survey: &Survey, plan: &Plan) -> Result<Session, End> {
         let Import { source, spool_dir, .. } = *self.import;
         let spool = || Spool::create(spool_dir).map_err(|error| End::Failed(unusable(spool_dir, &error)));
-        let points = survey.stored.iter().map(|stored| Point::of(stored)).collect();
+        let points = match plan {
+            // A stored offset may lie beyond a failover, and acknowledging it would cover writes that have yet to come.
+            Plan::Resume(starts) => starts.iter().cloned().map(Some).collect(),
+            Plan::Copy(_) => survey.stored.iter().map(|stored| Point::of(stored)).collect(),
+        };
         let budget = (QUEUED_BYTES / source.masters().len()).min(MAX_OUTBOX_BYTES);
         // What is missing may have been written right behind the last batch.
         let (mut lag, behind) = (Lag::new(self.reached), survey.silence + survey.lag);

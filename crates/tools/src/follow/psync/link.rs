@@ -60,10 +60,17 @@ fn resume<'a>(import: &'a Import<'a>, session: &'a Session, received: &mut Point
     let Report { history, backlog, keys } = report(&mut link.node)?;
     if let Err(cause) = check(received, &history, backlog) {
         let keys_before = session.upstream.lock().keys;
-        if would_lose_keys(cause, keys_before, keys) {
+        // The link cannot tell writes from pings. The next session can, and resumes if the shards are within the backlog.
+        let is_behind = cause == Cause::SourceLost;
+        let needs_spool = is_behind && session.outbox.committed().is_none_or(|offset| offset < backlog);
+        if needs_spool || would_lose_keys(cause, keys_before, keys) {
             session.wait_for(|| session.drain().then_some(()))?;
         }
-        session.end(End::Again(cause.to_string()));
+        session.end(if is_behind {
+            link.broken("it has failed over or restarted")
+        } else {
+            End::Again(cause.to_string())
+        });
     }
     session.check()?;
     let answer = link.psync(&history.id, &(received.offset + 1).to_string())?;
@@ -216,6 +223,7 @@ impl<'a> Link<'a> {
     fn keep(&self, bytes: &[u8], received: &mut Point) -> Result<(), End> {
         received.offset += bytes.len() as u64;
         received.reach = received.reach.max(received.offset);
+        received.last_write = received.reach;
         self.session.upstream.lock().lag.saw(received.offset, self.heard);
         self.append(&self.session.stream, bytes)
     }

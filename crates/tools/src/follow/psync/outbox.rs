@@ -85,7 +85,7 @@ pub struct Outbox {
 }
 
 impl Outbox {
-    /// For shards that have stored these points. They keep them until something is put, but they count only if the stream `resumes`.
+    /// For shards at these points. They keep them until something is put, but they count only if the stream `resumes`.
     pub fn new(points: Vec<Option<Point>>, resumes: bool, budget: usize) -> Self {
         let lane = |point: Option<Point>| {
             let committed = point.as_ref().filter(|_| resumes).map(|point| point.offset);

@@ -1,5 +1,7 @@
 //! What a shard of the target remembers of one master. To the shard it is opaque bytes, which each batch compares and replaces.
 
+use crate::follow::history::History;
+
 /// A place in a master's replication stream. A shard at this point holds exactly what the master held there.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Point {
@@ -11,19 +13,34 @@ pub struct Point {
     pub database: u64,
     /// If the next command is too large for one batch: how many of its slices are applied.
     pub slices: u64,
-    /// The offset behind that command; otherwise `offset`. A new master must have the stream up to here.
+    /// The offset behind that command; otherwise `offset`.
     pub reach: u64,
+    /// No write lies between this offset and `reach`, only pings and messages. A new master must have the stream up to here.
+    pub last_write: u64,
 }
 
 impl Point {
-    /// Between two commands.
+    /// Between two commands, of which the first may be a write.
     pub fn new(id: String, offset: u64, database: u64) -> Self {
-        Self { id, offset, database, slices: 0, reach: offset }
+        Self { id, offset, database, slices: 0, reach: offset, last_write: offset }
     }
 
     /// The point in a stored position; `None` until the first copy is complete.
     pub fn of(position: &[u8]) -> Option<Self> {
         Position::decode(position)?.point
+    }
+
+    /// The point of this master's stream at which it held the same keys; `None` if it lacks a write.
+    ///
+    /// A deposed master goes on sending pings and messages, at offsets that its successor fills with writes. So a point among
+    /// those goes back to the failover. Its database does not matter there, since a new master sends SELECT before its first write.
+    pub fn translated(&self, history: &History) -> Option<Self> {
+        let id = history.id.clone();
+        if history.contains(&self.id, self.reach) {
+            return Some(Self { id, ..*self });
+        }
+        let failover = history.inherited(&self.id).filter(|shared| self.last_write <= *shared)?;
+        Some(Self { last_write: self.last_write, ..Self::new(id, failover, self.database) })
     }
 
     /// Orders the points of one stream.
@@ -47,10 +64,12 @@ impl Position {
     /// As text, because operators see it in IMPORT STATUS.
     pub fn encode(&self) -> Vec<u8> {
         let Self { tool, batch, point } = self;
-        let point =
-            point.as_ref().map_or("copying".into(), |Point { id, offset, database, slices, reach }| {
-                format!("{id} {offset} {database} {slices} {reach}")
-            });
+        let point = point.as_ref().map_or(
+            "copying".into(),
+            |Point { id, offset, database, slices, reach, last_write }| {
+                format!("{id} {offset} {database} {slices} {reach} {last_write}")
+            },
+        );
         format!("psync {tool:x} {batch} {point}").into_bytes()
     }
 
@@ -60,12 +79,15 @@ impl Position {
         let ["psync", tool, batch, point @ ..] = &words[..] else { return None };
         let point = match *point {
             ["copying"] => None,
-            [id, offset, database, slices, reach] => Some(Point {
+            // The tool of format 6 has stored no last write.
+            [id, offset, database, slices, reach @ last_write]
+            | [id, offset, database, slices, reach, last_write] => Some(Point {
                 id: id.into(),
                 offset: parse_offset(offset)?,
                 database: database.parse().ok()?,
                 slices: slices.parse().ok()?,
                 reach: parse_offset(reach)?,
+                last_write: parse_offset(last_write)?,
             }),
             _ => return None,
         };
@@ -83,8 +105,16 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_position_of_format_6_may_lie_right_behind_a_write() {
+        assert_eq!(Point::of(b"psync 1f 2 ab 70 3 0 70"), Some(Point::new("ab".into(), 70, 3)));
+    }
+
+    #[test]
     fn what_is_written_is_read_and_nothing_else() {
-        for point in [None, Some(Point { id: "ab".into(), offset: 7, database: 3, slices: 2, reach: 90 })] {
+        for point in [
+            None,
+            Some(Point { id: "ab".into(), offset: 7, database: 3, slices: 2, reach: 90, last_write: 90 }),
+        ] {
             let position = Position { tool: u64::MAX, batch: 12, point };
             assert_eq!(Position::decode(&position.encode()), Some(position));
         }

@@ -46,20 +46,22 @@ impl fmt::Display for Cause {
             Cause::Interrupted => "the first copy was interrupted",
             Cause::TargetLost => "the target has lost what was imported",
             Cause::SourceLost => "the source has lost writes that the target has, in a failover or a restart",
-            Cause::OtherHistory => "the source has restarted, has failed over twice, or is another server",
+            Cause::OtherHistory => {"the source has restarted, has failed over twice, has freed its backlog after repl-backlog-ttl, or is another server"},
             Cause::Backlog => {
-                "the source's backlog no longer has the missing writes (raise repl-backlog-size)"
+                "the source's backlog no longer has the missing writes (--check tells whether it has room for a larger one)"
             }
         })
     }
 }
 
-/// Whether a master can go on from a point. `backlog` is the lowest offset that it still can send from.
-pub fn check(point: &Point, history: &History, backlog: u64) -> Result<(), Cause> {
-    if history.contains(&point.id, point.reach) && point.reach <= history.offset {
-        return if point.offset < backlog { Err(Cause::Backlog) } else { Ok(()) };
+/// Where a master's stream goes on for a shard at this point. `backlog` is the lowest offset that it still can send from.
+pub fn check(point: &Point, history: &History, backlog: u64) -> Result<Point, Cause> {
+    match point.translated(history).filter(|start| start.reach <= history.offset) {
+        Some(start) if start.offset < backlog => Err(Cause::Backlog),
+        Some(start) => Ok(start),
+        None if history.knows(&point.id) => Err(Cause::SourceLost),
+        None => Err(Cause::OtherHistory),
     }
-    Err(if history.knows(&point.id) { Cause::SourceLost } else { Cause::OtherHistory })
 }
 
 /// Checks every shard: PSYNC with the lowest position would hide that another shard has writes which the source has lost.
@@ -73,7 +75,7 @@ pub fn decide(positions: &[Option<Position>], history: &History, backlog: u64) -
     let checked = positions.iter().map(|position| {
         let point =
             position.as_ref().and_then(|position| position.point.as_ref()).ok_or(Cause::TargetLost)?;
-        check(point, history, backlog).map(|()| Point { id: history.id.clone(), ..point.clone() })
+        check(point, history, backlog)
     });
     checked.collect::<Result<_, _>>().map_or_else(Plan::Copy, Plan::Resume)
 }
@@ -149,8 +151,21 @@ mod tests {
     }
 
     #[test]
+    fn a_point_behind_the_failover_goes_back_unless_a_write_lies_between() {
+        let history = History { id: "new".into(), offset: 200, previous: Some(("old".into(), 101)) };
+        let start = |last_write, backlog| {
+            let point = Point { last_write, ..Point::new("old".into(), 300, 0) };
+            check(&point, &history, backlog).map(|start| start.offset)
+        };
+        assert_eq!(start(10, 50), Ok(100));
+        assert_eq!(start(100, 100), Ok(100));
+        assert_eq!(start(101, 50), Err(Cause::SourceLost));
+        assert_eq!(start(10, 101), Err(Cause::Backlog));
+    }
+
+    #[test]
     fn one_shard_that_cannot_resume_means_a_copy() {
-        let point = Some(Point { slices: 1, reach: 120, ..Point::new("old".into(), 90, 0) });
+        let point = Some(Point { slices: 1, reach: 120, last_write: 120, ..Point::new("old".into(), 90, 0) });
         for (other, cause) in [
             (COPYING, Cause::Interrupted),
             (None, Cause::TargetLost),

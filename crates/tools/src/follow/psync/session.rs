@@ -64,10 +64,11 @@ pub fn run(
     })
 }
 
-/// The lowest point with the highest reach: what a master needs in order to serve all shards.
+/// The lowest point with the highest reach: what a master needs in order to serve all shards. All of it counts as writes, since only a
+/// new session can take a shard back to a failover.
 fn span(points: &[Point]) -> Option<Point> {
     let reach = points.iter().map(|point| point.reach).max()?;
-    Some(Point { reach, ..points.iter().min_by_key(|point| point.offset)?.clone() })
+    Some(Point { reach, last_write: reach, ..points.iter().min_by_key(|point| point.offset)?.clone() })
 }
 
 /// However the work ends, the session ends with it. Otherwise heartbeats would go on for a stream that stands still.
