@@ -11,8 +11,8 @@ use crate::cli::archive::{Draft, USERS};
 use crate::cli::output::say;
 use crate::cli::sync::Answer;
 use crate::cli::{scan, sync, users};
-use crate::client::connection::{Connection, PATIENCE};
 use crate::client::failure::Failure;
+use crate::client::memory::Memory;
 use crate::client::nodes::{Nodes, RETRY_FOR};
 use crate::client::reply::field;
 use crate::client::target::{Address, Target};
@@ -70,13 +70,21 @@ pub fn run(target: Target, folder: &Path, with_users: bool, dialect: Dialect) ->
 fn scan_instead(nodes: &Nodes, draft: &mut Draft) -> Result<(), String> {
     draft.clear();
     let ((file, _), address) = (draft.create("keys-1.rdb")?, nodes.entry());
-    let fetched = Connection::open(address, &nodes.target, PATIENCE)
-        .and_then(|mut node| Ok(scan::fetch(&mut node, file)?));
-    fetched.map_err(|error| format!("{address}: {error}"))
+    scan::fetch(nodes, file).map_err(|error| format!("{address}: {error}"))
 }
 
 /// Begins again after a failover or a move.
 fn fetch(nodes: &mut Nodes, draft: &mut Draft) -> Result<Answer, Failure> {
+    for master in nodes.masters() {
+        // Even a SYNC for the file alone leaves a Redis with a backlog.
+        let Ok(report) = nodes.command_at(&master, &["INFO"]) else { continue };
+        let Some(overflow) = Memory::of(&report).overflow(&master.to_string()) else { continue };
+        let why = format!("{}; {}", overflow.cause, overflow.remedy);
+        if overflow.is_prohibitive {
+            return Ok(Answer::Refusal(format!("SYNC was not sent, because {why}").into()));
+        }
+        warn!("{why}");
+    }
     let mut has_warned = false;
     nodes.retrying(|nodes| {
         draft.clear();

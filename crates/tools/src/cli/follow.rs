@@ -14,7 +14,7 @@ use crate::follow::progress::Progress;
 use crate::follow::source::{SentinelOptions, Source};
 use crate::follow::standing::{Id, Standing};
 use crate::follow::target::{ImportError, Importer, Status};
-use crate::follow::{by_scan, compare, psync};
+use crate::follow::{by_scan, compare, psync, put_back};
 
 const PASSED: &str = "the checks have passed, and nothing was written";
 const NO_IMPORTS: &str =
@@ -59,7 +59,7 @@ impl Follow {
             (Err(ImportError::Unsupported(_)), ..) => Err(NO_IMPORTS.into()),
             (Err(error), ..) => Err(error.into()),
             (Ok((statuses, importer)), _, Action::Follow | Action::Check) => self.follow(importer, &statuses),
-            (Ok((_, mut importer)), _, Action::Abort) => cutover::abort(&mut importer).map(say),
+            (Ok((statuses, importer)), _, Action::Abort) => self.abort(importer, &statuses),
             (Ok((statuses, importer)), ..) => self.finish(importer, &statuses),
         }
         .map(|()| 0)
@@ -179,8 +179,21 @@ impl Follow {
             other => return Err(other.advice()),
         }
         say(ENDED);
+        self.name_settings(statuses);
         // Last, as they may take this client's rights away.
         self.copy_users(users)
+    }
+
+    fn abort(&self, mut importer: Importer, statuses: &[Status]) -> Result<(), String> {
+        say(cutover::abort(&mut importer)?);
+        self.name_settings(statuses);
+        Ok(())
+    }
+
+    fn name_settings(&self, statuses: &[Status]) {
+        for line in put_back::advice(self.source().ok().as_ref(), statuses) {
+            say(line);
+        }
     }
 
     /// The way back, to a server that has no IMPORT.

@@ -1,6 +1,6 @@
 //! Writes an RDB file of a server that sends none, by SCAN and DUMP: an earlier release, or one that does not allow SYNC.
 //!
-//! Each key is read with its deadline in one transaction; different keys are from different moments.
+//! Each key is read with its deadline in one transaction, if the server has memory for one; different keys are from different moments.
 
 use std::collections::{BTreeSet, HashSet};
 use std::fs::File;
@@ -19,15 +19,18 @@ use slotcast_wire::args::encode;
 use tracing::warn;
 
 use crate::cli::status::databases;
-use crate::client::connection::Connection;
+use crate::client::connection::{Connection, PATIENCE};
 use crate::client::failure::Failure;
-use crate::client::reply::{bytes, elements, printable};
-use crate::client::server_error::ErrorKind;
+use crate::client::memory::Memory;
+use crate::client::nodes::Nodes;
+use crate::client::reading::{MEMORY_REPORT, no_touch_refusal, reply_budget, touch_warning};
+use crate::client::reply::{bytes, elements};
+use crate::client::server_error::{ErrorKind, ServerError};
 use crate::import::progress;
 
 /// Keys that SCAN is asked for at a time.
 const PAGE: &[u8] = b"256";
-/// Keys whose values are asked for at a time. They wait in the server's output buffer until they are read.
+/// Keys whose values are asked for at a time, at most. They wait in the server's output buffer until they are read.
 const PIPELINE: usize = 32;
 
 struct Output {
@@ -49,7 +52,15 @@ fn unwritten(error: std::io::Error) -> String {
 }
 
 /// Writes all databases and the functions.
-pub fn fetch(node: &mut Connection, file: File) -> Result<(), String> {
+pub fn fetch(nodes: &Nodes, file: File) -> Result<(), String> {
+    let node = &mut Connection::open(nodes.entry(), &nodes.target, PATIENCE)?;
+    let report = node.attempt(&MEMORY_REPORT).unwrap_or(OwnedFrame::Null);
+    match no_touch_refusal(nodes).map(|refusal| touch_warning("the server", &report, &refusal)) {
+        None => node.avoid_touching()?,
+        Some(Some(warning)) => warn!("{warning}"),
+        Some(None) => {}
+    }
+    let budget = Memory::of(&report).limit.map(|_| reply_budget(&report));
     let mut output = Output { file: BufWriter::new(file), sum: Sum::default() };
     output.put(|out| put_head(out, Clock::System.machine()))?;
     let libraries = restore_libraries(bytes(&node.command(&["FUNCTION", "DUMP"])?), NEWEST);
@@ -74,7 +85,9 @@ pub fn fetch(node: &mut Connection, file: File) -> Result<(), String> {
             if !keys.is_empty() && !std::mem::replace(&mut is_named, true) {
                 output.put(|out| put_database(out, number, 0, 0))?;
             }
-            keys.chunks(PIPELINE).try_for_each(|keys| copy(node, keys, &mut output))?;
+            for keys in keys.chunks(PIPELINE) {
+                copy_within(budget, node, keys, &mut output)?;
+            }
             bar.inc(keys.len() as u64);
             cursor = bytes(next).to_vec();
             if cursor == b"0" {
@@ -104,33 +117,83 @@ fn selectable(node: &mut Connection) -> Result<u64, String> {
     Ok(MAX_DATABASES as u64)
 }
 
+/// Ends each pipeline with the value that uses up the budget for replies, if there is one.
+fn copy_within(
+    budget: Option<usize>,
+    node: &mut Connection,
+    keys: &[&[u8]],
+    output: &mut Output,
+) -> Result<(), String> {
+    let Some(budget) = budget else { return copy(node, keys, output) };
+    let mut requests = Vec::new();
+    for key in keys {
+        encode([&b"MEMORY"[..], b"USAGE", key].iter(), &mut requests);
+    }
+    node.send(&requests)?;
+    let sizes = keys.iter().map(|_| node.reply()).collect::<Result<Vec<_>, _>>()?;
+    let mut first = 0;
+    let mut room = budget;
+    for (at, size) in sizes.iter().enumerate() {
+        if let OwnedFrame::Integer(size @ 0..) = size {
+            room = room.saturating_sub(*size as usize);
+        }
+        if room == 0 {
+            copy(node, &keys[first..=at], output)?;
+            first = at + 1;
+            room = budget;
+        }
+    }
+    copy(node, &keys[first..], output)
+}
+
+/// The reply to the EXEC of one key's transaction, or the first error in it.
+fn transaction_reply(node: &mut Connection) -> Result<OwnedFrame, ServerError> {
+    let queued = [node.reply()?, node.reply()?, node.reply()?];
+    let executed = node.reply()?;
+    Ok(queued.into_iter().find(|reply| matches!(reply, OwnedFrame::Error(_))).unwrap_or(executed))
+}
+
 fn copy(node: &mut Connection, keys: &[&[u8]], output: &mut Output) -> Result<(), String> {
     let mut requests = Vec::new();
     for key in keys {
         let transaction: [&[&[u8]]; 4] = [&[b"MULTI"], &[b"DUMP", key], &[b"PEXPIRETIME", key], &[b"EXEC"]];
-        transaction.iter().for_each(|words| encode(words.iter(), &mut requests));
+        for words in transaction {
+            encode(words.iter(), &mut requests);
+        }
     }
     node.send(&requests)?;
+    let mut refused_as_full = Vec::new();
     for key in keys {
-        let refused = |why: &str| format!("the key {}: {}", key.escape_ascii(), printable(why.as_bytes()));
-        (0..3).try_for_each(|_| node.result().map(drop)).map_err(|why| refused(&why.to_string()))?;
-        let (payload, deadline) = match node.result().map_err(|why| refused(&why.to_string()))? {
-            OwnedFrame::Array(replies) => match <[OwnedFrame; 2]>::try_from(replies) {
-                // It has gone since SCAN.
-                Ok([OwnedFrame::Null, _]) => continue,
-                Ok([OwnedFrame::BulkString(payload), OwnedFrame::Integer(at)]) => {
-                    (payload, u64::try_from(at).ok())
-                }
-                Ok([OwnedFrame::Error(why), _] | [_, OwnedFrame::Error(why)]) => return Err(refused(&why)),
-                _ => return Err(refused("the reply is not known")),
-            },
-            _ => return Err(refused("the reply is not known")),
-        };
-        let record = match restore(&payload, NEWEST).map_err(|_| refused("its value cannot be read"))? {
-            Value::Bytes(value) => Record::inline(key, &value, deadline),
-            value => Record::of(key, value, deadline),
-        };
-        output.put(|out| put_record(&record, out))?;
+        let reply = transaction_reply(node)?;
+        match ServerError::of(&reply) {
+            Some(why) if why.kind == ErrorKind::OutOfMemory => refused_as_full.push(*key),
+            Some(why) => return Err(format!("the key {}: {why}", key.escape_ascii())),
+            None => put_key(key, elements(&reply), output)?,
+        }
+    }
+    // A Redis that refuses writes for lack of memory refuses all transactions too.
+    for key in refused_as_full {
+        let replies = [node.command(&[b"DUMP", key])?, node.command(&[b"PEXPIRETIME", key])?];
+        put_key(key, &replies, output)?;
     }
     Ok(())
+}
+
+/// Writes a key from the replies to its DUMP and PEXPIRETIME.
+fn put_key(key: &[u8], replies: &[OwnedFrame], output: &mut Output) -> Result<(), String> {
+    let refused = |why: &str| format!("the key {}: {why}", key.escape_ascii());
+    if let Some(why) = replies.iter().find_map(ServerError::of) {
+        return Err(refused(&why.to_string()));
+    }
+    let (payload, deadline) = match replies {
+        // It has gone since SCAN.
+        [OwnedFrame::Null, _] | [_, OwnedFrame::Integer(-2)] => return Ok(()),
+        [OwnedFrame::BulkString(payload), OwnedFrame::Integer(at)] => (payload, u64::try_from(*at).ok()),
+        _ => return Err(refused("the reply is not known")),
+    };
+    let record = match restore(payload, NEWEST).map_err(|_| refused("its value cannot be read"))? {
+        Value::Bytes(value) => Record::inline(key, &value, deadline),
+        value => Record::of(key, value, deadline),
+    };
+    output.put(|out| put_record(&record, out))
 }

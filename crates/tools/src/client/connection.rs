@@ -17,6 +17,8 @@ use crate::client::target::{Address, Target};
 
 /// The usual longest wait for a connection, or for further bytes of a reply.
 pub const PATIENCE: Duration = Duration::from_secs(20);
+/// After this request, reads do not count as uses of their keys.
+pub const NO_TOUCH: [&str; 3] = ["CLIENT", "NO-TOUCH", "ON"];
 const READ_BYTES: usize = 64 << 10;
 
 trait Stream: Read + Write + Send {
@@ -42,6 +44,7 @@ pub struct Connection {
     /// How many of these bytes were handed out.
     taken: usize,
     database: u64,
+    has_sent_no_touch: bool,
 }
 
 impl Connection {
@@ -57,7 +60,8 @@ impl Connection {
                 secured => secured?,
             },
         };
-        let mut connection = Self { stream, received: Vec::new(), taken: 0, database: 0 };
+        let mut connection =
+            Self { stream, received: Vec::new(), taken: 0, database: 0, has_sent_no_touch: false };
         connection.log_in(target)?;
         Ok(connection)
     }
@@ -143,6 +147,17 @@ impl Connection {
         let sent = self.send(words.iter().collect::<OwnedArgs>().encoded());
         let reply = sent.and_then(|()| self.reply()).map_err(Failure::Passing)?;
         first_error(std::slice::from_ref(&reply)).map(|()| reply)
+    }
+
+    /// Keeps later reads from counting as uses of their keys, if the server allows that.
+    pub fn avoid_touching(&mut self) -> Result<(), Failure> {
+        if !self.has_sent_no_touch
+            && let Err(passing @ Failure::Passing(_)) = self.attempt(&NO_TOUCH)
+        {
+            return Err(passing);
+        }
+        self.has_sent_no_touch = true;
+        Ok(())
     }
 
     /// Selects a database, unless it is selected: a cluster refuses SELECT.

@@ -11,11 +11,12 @@ use std::time::{Duration, Instant};
 
 use crate::client::connection::PATIENCE;
 use crate::client::failure::Failure;
-use crate::client::reply::{number, setting};
+use crate::client::reply::number;
 use crate::follow::history::History;
 use crate::follow::progress::Progress;
 use crate::follow::psync;
 use crate::follow::psync::position::Point;
+use crate::follow::settings::{FENCE, Setting, Settings};
 use crate::follow::source::{Master, Source};
 use crate::follow::standing::{Id, Standing, point, shares_history};
 use crate::follow::target::{ImportError, Importer, Phase, SourceStatus, State, Status};
@@ -35,8 +36,6 @@ const SILENT_WAIT: Duration = Duration::from_secs(1);
 const SHORTEST_PAUSE: Duration = Duration::from_millis(10);
 const LONGEST_PAUSE: Duration = Duration::from_millis(100);
 
-const STOP_WRITES: &str =
-    "stop its writers, or run `CONFIG SET min-replicas-to-write 99` on its masters and replicas";
 const IF_LOST: &str = "If the source is lost for good, --finish --source-lost keeps what has come";
 
 /// A master at one moment.
@@ -51,8 +50,7 @@ struct Mark {
 impl Mark {
     fn read(source: &Source, master: &Master) -> Result<Self, String> {
         let (address, mut node) = source.connect(master, PATIENCE)?;
-        let needed = node.attempt(&["CONFIG", "GET", "min-replicas-to-write"]).ok();
-        let needed = needed.and_then(|reply| setting::<u64>(&reply));
+        let needed = Settings::ask(&mut node).number(Setting::MinReplicas);
         // One request, so that no write lies between the count and the offset.
         let report = node.attempt(&["INFO"])?;
         let read = || {
@@ -83,6 +81,19 @@ fn marks(source: &Source) -> Result<Vec<Mark>, String> {
     read.collect::<Result<_, _>>().map_err(|why| unreachable(&format!("the source: {why}")))
 }
 
+/// How to stop a source's writes.
+fn stop_writes(source: &Source) -> String {
+    let ignores_fence = |master| {
+        source
+            .connect(master, HELD)
+            .is_ok_and(|(_, mut node)| Settings::ask(&mut node).number(Setting::MaxLag) == Some(0))
+    };
+    let max_lag = if source.masters().iter().any(ignores_fence) { " min-replicas-max-lag 10" } else { "" };
+    format!(
+        "stop its writers, or run `CONFIG SET min-replicas-to-write {FENCE}{max_lag}` on its masters and replicas"
+    )
+}
+
 /// What `--finish` says of a source that it cannot ask.
 pub fn unreachable(why: &str) -> String {
     format!("{why}. The import stays open; run --finish again when the source answers. {IF_LOST}")
@@ -102,7 +113,8 @@ pub fn check_not_paused(source: &Source) -> Result<(), String> {
         if matches!(reply, Err(Failure::Passing(_))) && asked_at.elapsed() > HELD / 2 {
             return Err(format!(
                 "{address} holds writes back, as under CLIENT PAUSE, and would acknowledge them after the cutover; \
-                 {STOP_WRITES}, end the pause, and run --finish again"
+                 {}, end the pause, and run --finish again",
+                stop_writes(source)
             ));
         }
     }
@@ -163,7 +175,8 @@ impl Cutover<'_> {
                 // One change may be only a save.
                 if has_seen_writes && began.elapsed() > WRITES_PATIENCE && !is_fenced {
                     return Err(format!(
-                        "the source still takes writes; {STOP_WRITES}, then run --finish again"
+                        "the source still takes writes; {}, then run --finish again",
+                        stop_writes(self.source)
                     ));
                 }
                 if !std::mem::replace(&mut has_seen_writes, true) {
@@ -216,8 +229,9 @@ impl Cutover<'_> {
         let Ok(now) = marks(self.source) else { return Ok(()) };
         if !are_unchanged(&now, reached) {
             return Err(format!(
-                "the import has ended, but the source took a write just then, which the target may lack; {STOP_WRITES}, \
-                 and find the keys with --verify"
+                "the import has ended, but the source took a write just then, which the target may lack; {}, \
+                 and find the keys with --verify",
+                stop_writes(self.source)
             ));
         }
         if !now.iter().all(|mark| mark.refuses_writes) {

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use redis_protocol::resp2::types::OwnedFrame;
@@ -26,6 +26,9 @@ const ASK_PATIENCE: Duration = Duration::from_secs(5);
 const MAX_CHAIN: usize = 8;
 /// Addresses that are kept to be asked. Those that have failed go first.
 const MAX_CONTACTS: usize = 1000;
+/// A replica leaves its master's list when it is promoted, and counts as a successor for so long afterwards. One that has left
+/// earlier was split off for another purpose.
+const SUCCESSION: Duration = Duration::from_secs(60);
 /// A master with more ranges of slots is named by a hash of them.
 const MAX_NAMED_RANGES: usize = 3;
 
@@ -64,6 +67,19 @@ struct Contacts {
     addresses: Vec<Address>,
     /// A single master's last replication id, by which its successor is known.
     replication_id: String,
+    /// When a single master last listed each of its replicas.
+    listed_at: BTreeMap<Address, Instant>,
+}
+
+impl Contacts {
+    /// Notes a single master, and the replicas that may succeed it.
+    fn note_master(&mut self, master: &Address, report: &OwnedFrame, now: Instant) {
+        self.listed_at.retain(|address, at| address != master && now.duration_since(*at) < SUCCESSION);
+        self.listed_at.extend(replicas(report).map(|address| (address, now)));
+        self.addresses =
+            [master].into_iter().chain(self.listed_at.keys()).take(MAX_CONTACTS).cloned().collect();
+        self.replication_id = field(report, "master_replid").unwrap_or_default();
+    }
 }
 
 /// A single server, one behind Sentinels, or a cluster. Clones share the addresses that they learn.
@@ -251,22 +267,15 @@ impl Source {
             let known = self.contacts.lock();
             (known.addresses.clone(), known.replication_id.clone())
         };
-        let (last, replicas) = contacts.split_first().unwrap_or((&self.login.address, &[]));
+        let (last, others) = contacts.split_first().unwrap_or((&self.login.address, &[]));
         let found = self.master_above(last).or_else(|why| {
             let promoted = |replica: &Address| {
                 let found = Visit::to(replica.clone(), &self.login).ok()?;
                 (found.master().is_none() && History::of(&found.report)?.knows(&id)).then_some(found)
             };
-            replicas.iter().find_map(promoted).ok_or(why)
+            others.iter().find_map(promoted).ok_or(why)
         })?;
-        *self.contacts.lock() = Contacts {
-            addresses: [found.address.clone()]
-                .into_iter()
-                .chain(found.replicas())
-                .take(MAX_CONTACTS)
-                .collect(),
-            replication_id: field(&found.report, "master_replid").unwrap_or_default(),
-        };
+        self.contacts.lock().note_master(&found.address, &found.report, Instant::now());
         Ok(found)
     }
 
@@ -312,14 +321,15 @@ impl Visit {
         let port = number(&self.report, "master_port")?.try_into().ok()?;
         Some(Address { host: field(&self.report, "master_host")?.into(), port })
     }
+}
 
-    fn replicas(&self) -> impl Iterator<Item = Address> {
-        lines(&self.report, "slave").into_iter().filter_map(|(_, line)| {
-            // An importer is listed too, without a port.
-            let port = part(&line, "port").filter(|port| *port != 0)?;
-            Some(Address { host: part::<String>(&line, "ip")?.into(), port })
-        })
-    }
+/// The replicas that a master's INFO lists.
+pub fn replicas(report: &OwnedFrame) -> impl Iterator<Item = Address> {
+    lines(report, "slave").into_iter().filter_map(|(_, line)| {
+        // An importer is listed too, without a port.
+        let port = part(&line, "port").filter(|port| *port != 0)?;
+        Some(Address { host: part::<String>(&line, "ip")?.into(), port })
+    })
 }
 
 /// A section of INFO; empty if INFO is forbidden, which the checks report with all else.
@@ -404,6 +414,18 @@ mod tests {
     fn names(port_of: impl Fn(u16) -> u16) -> Vec<String> {
         let map = (0..SLOTS as u16).map(|slot| Some(Address { host: "a".into(), port: port_of(slot) }));
         masters_of(&map.collect()).into_iter().map(|master| master.name).collect()
+    }
+
+    #[test]
+    fn a_replica_that_has_left_stays_a_successor_for_a_while() {
+        let master = Address { host: "a".into(), port: 1 };
+        let start = Instant::now();
+        let mut contacts = Contacts::default();
+        contacts.note_master(&master, &OwnedFrame::BulkString("slave0:ip=b,port=2".into()), start);
+        contacts.note_master(&master, &OwnedFrame::Null, start + SUCCESSION / 2);
+        assert_eq!(contacts.addresses.len(), 2);
+        contacts.note_master(&master, &OwnedFrame::Null, start + SUCCESSION);
+        assert_eq!(contacts.addresses, [master]);
     }
 
     #[test]

@@ -6,6 +6,7 @@ use crate::client::connection::PATIENCE;
 use crate::follow::by_scan::into_slotcast::ID_PREFIX;
 use crate::follow::history::History;
 use crate::follow::psync::position::Point;
+use crate::follow::settings::{FENCE, Setting, Settings};
 use crate::follow::source::{Master, Source};
 use crate::follow::target::{State, Status};
 
@@ -13,6 +14,8 @@ use crate::follow::target::{State, Status};
 const MAX_LABEL: usize = 45;
 
 /// An import's id: `[scan-]RANDOM-STREAMS@SOURCE`. It is all that the target knows of the source before the first batch.
+///
+/// An import by scan has no position for each master, so `wN` behind RANDOM keeps the source's `min-replicas-to-write`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Id(pub String);
 
@@ -21,7 +24,9 @@ impl Id {
     pub fn new(source: &Source, by_scan: bool, random: u32) -> Self {
         let (prefix, streams) = if by_scan { (ID_PREFIX, 1) } else { ("", source.masters().len()) };
         let named = source.aliases().into_iter().next().unwrap_or_default();
-        Self(format!("{prefix}{random:08x}-{streams}@{}", label(&named)))
+        let replicas = if by_scan { common_min_replicas(source) } else { None };
+        let replicas = replicas.map(|count| format!("w{count}")).unwrap_or_default();
+        Self(format!("{prefix}{random:08x}{replicas}-{streams}@{}", label(&named)))
     }
 
     /// Whether it was begun with `--by-scan`.
@@ -39,11 +44,20 @@ impl Id {
         self.0.split_once('@')?.0.rsplit_once('-')?.1.parse().ok()
     }
 
+    /// The source's `min-replicas-to-write` when an import by scan began.
+    pub fn min_replicas(&self) -> Option<&str> {
+        Some(self.0.strip_prefix(ID_PREFIX)?.split_once('-')?.0.split_once('w')?.1)
+    }
+
+    /// Whether this is the import's source, under any of its names.
+    pub fn is_from(&self, source: &Source, statuses: &[Status]) -> bool {
+        source.aliases().iter().any(|alias| label(alias) == self.source())
+            || source.masters().iter().any(|master| shares_history(source, master, statuses))
+    }
+
     /// Refuses to go on with another source, whose first copy would replace the keys that have come.
     pub fn check_source(&self, source: &Source, by_scan: bool, statuses: &[Status]) -> Result<(), String> {
-        if !source.aliases().iter().any(|alias| label(alias) == self.source())
-            && !source.masters().iter().any(|master| shares_history(source, master, statuses))
-        {
+        if !self.is_from(source, statuses) {
             return Err(format!(
                 "the target is importing from another source, {}; name that one, or give its import up with --abort",
                 self.source()
@@ -64,6 +78,16 @@ impl Id {
             _ => Ok(()),
         }
     }
+}
+
+/// `None` unless all masters tell the same, and it is not raised for the cutover yet.
+fn common_min_replicas(source: &Source) -> Option<u64> {
+    let mut values = source.masters().iter().map(|master| {
+        let (_, mut node) = source.connect(master, PATIENCE).ok()?;
+        Settings::ask(&mut node).number(Setting::MinReplicas)
+    });
+    let first = values.next()??;
+    (first < FENCE && values.all(|value| value == Some(first))).then_some(first)
 }
 
 fn label(alias: &str) -> String {

@@ -78,6 +78,7 @@ fn check_ends(ends: &mut Ends, options: &Options, say: &dyn Fn(&str)) -> Result<
         allowed.map_err(|why| {
             format!("{why}; --by-scan needs SCAN, EXISTS, DUMP, PEXPIRETIME, FUNCTION DUMP and all keys")
         })?;
+        side.warn_of_touching(say)?;
     }
     let keys = ends.source.count_keys()?;
     ends.check_databases()?;

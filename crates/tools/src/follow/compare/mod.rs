@@ -33,6 +33,8 @@ const HORIZON_MS: u64 = 60_000;
 /// Prints what differs, and returns whether nothing does.
 pub fn verify(source: Nodes, target: Nodes, say: &dyn Fn(&str)) -> Result<bool, String> {
     let (mut source, mut target) = Side::pair(source, target)?;
+    source.warn_of_touching(say)?;
+    target.warn_of_touching(say)?;
     let mut import = Import::of(&target)?;
     let report = repeating(say, || {
         let (source, target, import) = (&mut source, &mut target, &mut import);

@@ -72,6 +72,19 @@ impl Changes {
         }
     }
 
+    /// Adds changes that were collected elsewhere.
+    pub fn merge(&mut self, mut other: Self) {
+        let reports = self.reports + other.reports;
+        if let Some(why) = other.everything {
+            self.note_everything(why);
+        }
+        for name in other.names.take() {
+            self.note(&name);
+        }
+        self.groups |= other.groups;
+        self.reports = reports;
+    }
+
     /// Any key may have.
     pub fn note_everything(&mut self, why: &'static str) {
         self.reports += 1;

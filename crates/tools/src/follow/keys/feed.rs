@@ -1,4 +1,4 @@
-//! Which keys of a source have changed. It is polled, and needs no thread: between two polls the server keeps the reports.
+//! Which keys of a source have changed. It is polled. Between two polls the reports wait in slotcast's log, or in an inbox here.
 
 use std::time::{Duration, Instant};
 
@@ -9,6 +9,7 @@ use crate::client::target::Address;
 use crate::follow::keys::changes::Changes;
 use crate::follow::keys::invalidation_log::Cursor;
 use crate::follow::keys::side::{Side, all_masters};
+use crate::follow::keys::subscriber::Inbox;
 use crate::follow::keys::tracking::Tracking;
 
 /// How often a Redis is asked for its masters. One that was deposed may live on, and report nothing.
@@ -21,6 +22,7 @@ enum Listeners {
     Logs(Vec<Cursor>),
     Masters {
         trackings: Vec<Tracking>,
+        inbox: Inbox,
         addresses: Vec<Address>,
         checked: Instant,
     },
@@ -60,11 +62,12 @@ impl Feed {
             return Cursor::all(&mut source.nodes).map(Listeners::Logs);
         }
         let addresses = all_masters(&source.nodes)?;
+        let inbox = Inbox::default();
         let trackings = addresses
             .iter()
-            .map(|master| Tracking::start(&source.nodes, master))
+            .map(|master| Tracking::start(&source.nodes, master, &inbox))
             .collect::<Result<_, _>>()?;
-        Ok(Listeners::Masters { trackings, addresses, checked: Instant::now() })
+        Ok(Listeners::Masters { trackings, inbox, addresses, checked: Instant::now() })
     }
 
     /// Why the source reports no changes, if it does not. Polls then find nothing.
@@ -85,7 +88,7 @@ impl Feed {
             Listeners::Logs(cursors) => {
                 cursors.iter_mut().try_for_each(|cursor| cursor.poll(nodes, &mut self.changes))
             }
-            Listeners::Masters { trackings, addresses, checked } => {
+            Listeners::Masters { trackings, inbox, addresses, checked } => {
                 if checked.elapsed() >= LAYOUT_INTERVAL {
                     let _ = nodes.refresh(); // or nobody knows of another master
                     *checked = Instant::now();
@@ -93,7 +96,10 @@ impl Feed {
                 if all_masters(nodes)? != *addresses {
                     return Err(Failure::Passing("it has a new master".into()));
                 }
-                trackings.iter_mut().try_for_each(|tracking| tracking.poll(&mut self.changes))
+                trackings.iter_mut().try_for_each(|tracking| tracking.poll(&mut self.changes))?;
+                let heard = std::mem::take(&mut *inbox.lock());
+                self.changes.merge(heard);
+                Ok(())
             }
             Listeners::Refused(_) => Ok(()),
         }

@@ -7,6 +7,7 @@ pub mod feed;
 mod invalidation_log;
 pub mod retries;
 pub mod side;
+mod subscriber;
 pub mod summary;
 mod tracking;
 pub mod writes;

@@ -1,7 +1,7 @@
 //! Reads the keys of a source or a target: a Redis, a Valkey or slotcast, single or a cluster. It writes nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use redis_protocol::resp2::types::OwnedFrame;
 use slotcast_base::time::{Clock, Millis};
@@ -13,8 +13,9 @@ use slotcast_wire::slot::slot_of;
 use crate::client::connection::{Connection, PATIENCE};
 use crate::client::failure::{Failure, first_error};
 use crate::client::nodes::{Nodes, slot_map};
+use crate::client::reading::{MEMORY_REPORT, MIN_REPLY_BYTES, no_touch_refusal, reply_budget, touch_warning};
 use crate::client::reply::{bytes, elements, field, lines, number, part, printable};
-use crate::client::server_error::ErrorKind;
+use crate::client::server_error::{ErrorKind, ServerError};
 use crate::client::target::Address;
 
 /// The one key that `--by-scan` keeps for itself in a Redis. It is neither copied nor compared.
@@ -23,8 +24,8 @@ pub const MARK_KEY: &[u8] = b"slotcast:follow:mark";
 pub const PAGE: usize = 1000;
 /// A pipeline ends with the request that gives it so many bytes. It must fit the sockets' buffers, as no reply is read meanwhile.
 const REQUEST_BYTES: usize = 32 << 10;
-/// Replies wait in the server's memory, where they can cause evictions, so a pipeline is sized for so many bytes of values.
-const REPLY_BYTES: usize = 4 << 20;
+/// How often the free memory is asked for, by which pipelines are sized.
+const BUDGET_PERIOD: Duration = Duration::from_secs(1);
 /// Keys in the first pipeline, when no sizes are known.
 const FIRST_WINDOW: usize = 16;
 /// Bytes of a name that are printed.
@@ -107,6 +108,11 @@ pub struct Side {
     window: usize,
     /// It has not refused MEMORY USAGE.
     tells_sizes: bool,
+    /// Why reading a value counts as a use of it, if it does.
+    no_touch_refusal: Option<ServerError>,
+    /// The bytes of values in one pipeline, and when to work that out again.
+    budget: usize,
+    budget_due: Instant,
 }
 
 impl Side {
@@ -128,6 +134,7 @@ impl Side {
         let clock = (time, Instant::now());
         let mut side = Self {
             role,
+            no_touch_refusal: no_touch_refusal(&nodes),
             nodes,
             standalone: None,
             server,
@@ -135,6 +142,8 @@ impl Side {
             databases: BTreeSet::from([0]),
             window: FIRST_WINDOW,
             tells_sizes: true,
+            budget: MIN_REPLY_BYTES,
+            budget_due: Instant::now(),
         };
         side.find_other_databases();
         Ok(side)
@@ -187,6 +196,16 @@ impl Side {
         Ok(reports.iter().map(|report| ["run_id", "evicted_keys"].map(|name| field(report, name))).collect())
     }
 
+    /// Warns if reading its values will change what it evicts.
+    pub fn warn_of_touching(&mut self, say: &dyn Fn(&str)) -> Result<(), Failure> {
+        let Some(refusal) = self.no_touch_refusal.clone() else { return Ok(()) };
+        let reports = self.ask_masters(0, &MEMORY_REPORT)?;
+        if let Some(warning) = reports.iter().find_map(|report| touch_warning(self.role, report, &refusal)) {
+            say(&format!("warning: {warning}"));
+        }
+        Ok(())
+    }
+
     /// Its time.
     pub fn now(&self) -> Millis {
         self.clock.0 + self.clock.1.elapsed().as_millis() as Millis
@@ -210,7 +229,7 @@ impl Side {
         &self.databases
     }
 
-    /// How many keys make a few megabytes, judged by the last ones read.
+    /// How many keys fill a pipeline, judged by the last ones read.
     pub fn window(&self) -> usize {
         self.window
     }
@@ -286,9 +305,15 @@ impl Side {
         names: &[Name],
         mut take: impl FnMut(usize, Option<Dumped<'_>>) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
+        if Instant::now() >= self.budget_due {
+            let reports = self.ask_masters(0, &MEMORY_REPORT)?;
+            self.budget = reports.iter().map(reply_budget).min().unwrap_or(MIN_REPLY_BYTES);
+            self.budget_due = Instant::now() + BUDGET_PERIOD;
+        }
         let (time, told) = self.clock;
-        self.ask_each(database, names, &["DUMP", "PEXPIRETIME"], &mut |at, replies| match replies {
-            [OwnedFrame::BulkString(payload), OwnedFrame::Integer(deadline @ -1..)] => {
+        // DUMP comes last, so that no command of ours makes the server evict for a large reply.
+        self.ask_each(database, names, &["PEXPIRETIME", "DUMP"], &mut |at, replies| match replies {
+            [OwnedFrame::Integer(deadline @ -1..), OwnedFrame::BulkString(payload)] => {
                 let now = time + told.elapsed().as_millis() as Millis;
                 take(at, Some(Dumped { payload, deadline: Millis::try_from(*deadline).ok(), now }))
             }
@@ -327,8 +352,18 @@ impl Side {
         }
         let (is_done, reads_values) = (vec![false; names.len()], commands.contains(&"DUMP"));
         let sizes = if reads_values { self.sizes(database, names)? } else { vec![0; names.len()] };
-        let mut reads =
-            Reads { database, names, commands, take, is_done, sizes, window: self.window, refusal: None };
+        let mut reads = Reads {
+            database,
+            names,
+            commands,
+            take,
+            is_done,
+            sizes,
+            window: self.window,
+            budget: self.budget,
+            avoids_touching: self.no_touch_refusal.is_none(),
+            refusal: None,
+        };
         let outcome = self.serving(database).retrying(|nodes| reads.attempt(nodes));
         // Other replies say nothing of the values' sizes.
         if reads_values {
@@ -356,6 +391,8 @@ struct Reads<'a> {
     is_done: Vec<bool>,
     sizes: Vec<usize>,
     window: usize,
+    budget: usize,
+    avoids_touching: bool,
     /// A failure of `take`. It is not this side's, so it is not retried here.
     refusal: Option<Failure>,
 }
@@ -379,8 +416,11 @@ impl Reads<'_> {
     /// Asks for the first of these keys; returns for how many.
     fn pipeline(&mut self, node: &mut Connection, keys: &[usize]) -> Result<usize, Failure> {
         node.select(self.database)?;
+        if self.avoids_touching {
+            node.avoid_touching()?;
+        }
         let (mut requests, mut count, mut received) = (Vec::new(), 0, 1);
-        let mut room = REPLY_BYTES;
+        let mut room = self.budget;
         while count < keys.len().min(self.window) && requests.len() < REQUEST_BYTES && room > 0 {
             for command in self.commands {
                 let words = command.split(' ').map(str::as_bytes).chain([&self.names[keys[count]][..]]);
@@ -394,14 +434,14 @@ impl Reads<'_> {
             let replies: Result<Vec<_>, _> = self.commands.iter().map(|_| node.reply()).collect();
             let replies = replies.map_err(Failure::Passing)?;
             first_error(&replies).map_err(|why| why.about(&key_label(self.database, &self.names[at])))?;
-            received += bytes(&replies[0]).len();
+            received += replies.last().map_or(0, |reply| bytes(reply).len());
             if let Err(refusal) = (self.take)(at, &replies) {
                 self.refusal = Some(refusal);
                 return Err(Failure::Lasting("its replies are not read on".into()));
             }
             self.is_done[at] = true;
         }
-        self.window = (REPLY_BYTES.saturating_mul(count) / received).clamp(1, PAGE.min(4 * self.window));
+        self.window = (self.budget.saturating_mul(count) / received).clamp(1, PAGE.min(4 * self.window));
         Ok(count)
     }
 }

@@ -2,16 +2,18 @@
 //!
 //! Tracking reports neither SWAPDB nor the commands of consumer groups, so these are noticed by their counts in INFO.
 
+use std::sync::Arc;
+
 use redis_protocol::resp2::types::OwnedFrame;
-use slotcast_wire::args::OwnedArgs;
 
 use crate::client::connection::Connection;
 use crate::client::failure::Failure;
 use crate::client::nodes::Nodes;
-use crate::client::reply::{bytes, elements, field, lines, part};
+use crate::client::reply::{field, lines, part};
 use crate::client::target::Address;
 use crate::follow::keys::changes::Changes;
 use crate::follow::keys::side::connect;
+use crate::follow::keys::subscriber::{Inbox, Subscriber};
 
 /// Stream commands that change nothing unreported. All others may, future ones too.
 const REPORTED: [&str; 9] =
@@ -48,14 +50,14 @@ impl Counts {
 
 /// A subscription. After a failure it has missed changes, and is of no more use.
 pub struct Tracking {
-    subscriber: Connection,
+    subscriber: Arc<Subscriber>,
     asker: Connection,
     counts: Counts,
 }
 
 impl Tracking {
     /// Fails for good if the server does not allow it.
-    pub fn start(nodes: &Nodes, master: &Address) -> Result<Self, Failure> {
+    pub fn start(nodes: &Nodes, master: &Address, inbox: &Inbox) -> Result<Self, Failure> {
         let (mut subscriber, mut asker) = (connect(nodes, master)?, connect(nodes, master)?);
         let OwnedFrame::Integer(id) = subscriber.attempt(&["CLIENT", "ID"])? else {
             return Err(Failure::Lasting("its reply to CLIENT ID is not known".into()));
@@ -66,10 +68,10 @@ impl Tracking {
         if counts.looks == 0 && Counts::ask(&mut asker)?.looks == 0 {
             return Err(Failure::Lasting("its INFO has no commandstats".into()));
         }
-        Ok(Self { subscriber, asker, counts })
+        Ok(Self { subscriber: Subscriber::start(subscriber, inbox.clone())?, asker, counts })
     }
 
-    /// Notes every change that was acknowledged before this call.
+    /// Notes every change that was acknowledged before this call: those of keys in the inbox, and the others in `changes`.
     pub fn poll(&mut self, changes: &mut Changes) -> Result<(), Failure> {
         let counts = Counts::ask(&mut self.asker)?;
         if counts.looks <= self.counts.looks {
@@ -80,13 +82,6 @@ impl Tracking {
         changes.groups |= counts.groups != self.counts.groups;
         self.counts = counts;
         // The server broadcasts at the end of each turn of its event loop, so all that preceded INFO precedes the pong.
-        self.subscriber.send(OwnedArgs::from_iter(["PING"]).encoded()).map_err(Failure::Passing)?;
-        loop {
-            match elements(&self.subscriber.result().map_err(Failure::Passing)?) {
-                [kind, _] if bytes(kind) == b"pong" => return Ok(()),
-                [_, _, OwnedFrame::Array(names)] => names.iter().for_each(|name| changes.note(bytes(name))),
-                _ => changes.note_everything("the source was flushed"),
-            }
-        }
+        self.subscriber.catch_up().map_err(Failure::Passing)
     }
 }

@@ -1,5 +1,6 @@
 //! The checks before an import writes anything. They only read, on both sides.
 
+mod cost;
 pub mod findings;
 mod fit;
 mod libraries;
@@ -120,7 +121,13 @@ impl Preflight<'_> {
         }
         for master in masters.iter_mut() {
             if replication::check_access(master, self.source.login(), findings) {
-                replication::check_backlog(master, findings);
+                let rate = cost::measure_writes(master);
+                cost::check_backlog(master, rate, findings);
+                // A tool that resumes races the backlog, so it does not wait for replicas.
+                if self.is_thorough || !matches!(self.start, Start::Resumed) {
+                    cost::check_replicas(master, self.source.login(), rate, findings);
+                    cost::check_copy(master, rate, findings);
+                }
                 modules::check(master, findings);
             }
             if self.source.is_cluster() {

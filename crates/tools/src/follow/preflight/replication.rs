@@ -1,7 +1,6 @@
-//! Whether a master can be followed by PSYNC: its version, the user's rights, its slots, its backlog, and room for the spool.
+//! Whether a master can be followed by PSYNC: its version, the user's rights, its slots, and room for the spool.
 
 use std::path::Path;
-use std::time::Duration;
 
 use indicatif::HumanBytes;
 use nix::sys::statvfs::statvfs;
@@ -15,19 +14,15 @@ use crate::client::target::Target;
 use crate::follow::preflight::findings::Findings;
 use crate::follow::preflight::server::Server;
 use crate::follow::psync::spool::DISK_RESERVE;
+use crate::follow::settings::FENCE;
 
 /// Earlier versions replicate scripts as they are, and some deadlines as durations.
 const OLDEST: (u32, u32) = (7, 0);
 const NEWEST_TESTED: [(&str, (u32, u32)); 2] = [("Redis", (8, 8)), ("Valkey", (9, 1))];
-/// The shortest time over which the rate of writes is measured.
-const SAMPLE: Duration = Duration::from_millis(100);
-/// A backlog should outlast a restart of the tool.
-const BACKLOG_SECONDS: u64 = 60;
-const ADVISED_BACKLOG: u64 = 64 << 20;
 /// With less, even a small source's spool may not fit.
 const MIN_SPOOL: u64 = 16 << 20;
 
-/// Checks the version and the rights; whether the backlog is worth a look.
+/// Checks the version and the rights; whether further checks make sense.
 pub fn check_access(master: &mut Server, login: &Target, findings: &mut Findings) -> bool {
     let address = master.address.clone();
     match master.release() {
@@ -61,7 +56,12 @@ pub fn check_access(master: &mut Server, login: &Target, findings: &mut Findings
     // From 7.0 on, an offset that is no number is refused after the rights are checked and before a copy begins.
     for words in [["PSYNC", "?", "check"], ["REPLCONF", "capa", "eof"]] {
         let reply = Connection::open(&address, login, PATIENCE).and_then(|mut node| node.command(&words));
-        let Some(why) = reply.err().filter(|why| why.kind != ErrorKind::NotAnInteger) else { continue };
+        // The import waits for the end of a failover or a long script.
+        let Some(why) =
+            reply.err().filter(|why| why.kind != ErrorKind::NotAnInteger && !why.kind.is_passing())
+        else {
+            continue;
+        };
         let remedy = match why.kind == ErrorKind::NoPermission {
             true => format!("give its user +{}, or add --by-scan", words[0].to_lowercase()),
             false => "add --by-scan, which does without it".into(),
@@ -73,10 +73,10 @@ pub fn check_access(master: &mut Server, login: &Target, findings: &mut Findings
             &format!("{address} refuses CONFIG GET, so --finish cannot see whether it refuses writes"),
             "stop its writers before the cutover, or give its user +config|get",
         ),
-        Some(0) => {}
+        Some(0 | FENCE..) => {}
         Some(_) => findings.warn(
             &format!("{address} counts the import as a replica for min-replicas-to-write"),
-            "raise that by one if as many real replicas must have each write",
+            "it may take writes with one real replica fewer. To avoid that, begin with --by-scan",
         ),
     }
     true
@@ -106,42 +106,6 @@ pub fn check_slots(master: &mut Server, findings: &mut Findings) {
             "give its user +cluster|nodes",
         );
     }
-}
-
-/// Says how long the tool can be away before it must copy this master again.
-pub fn check_backlog(master: &mut Server, findings: &mut Findings) {
-    let Some(size) = number(&master.report, "repl_backlog_size") else { return };
-    std::thread::sleep(SAMPLE.saturating_sub(master.reported_at.elapsed()));
-    let Ok(later) = master.node.attempt(&["INFO"]) else { return };
-    let rate = write_rate(&master.report, &later, master.reported_at.elapsed());
-    let lasts = match size.checked_div(rate) {
-        Some(0) => format!("lasts less than 1 s at {}/s", HumanBytes(rate)),
-        Some(seconds) => format!("lasts about {seconds} s at {}/s", HumanBytes(rate)),
-        None => "takes no writes just now".into(),
-    };
-    let fact = format!("the backlog of {} has {}, and {lasts}", master.address, HumanBytes(size));
-    let needed = if rate == 0 { ADVISED_BACKLOG } else { rate.saturating_mul(BACKLOG_SECONDS) };
-    if size >= needed {
-        return findings.remarks.push(fact);
-    }
-    let megabytes = needed.max(ADVISED_BACKLOG).div_ceil(1 << 20);
-    let remedy = format!(
-        "after a break that it does not cover, the copy begins again. Run `CONFIG SET repl-backlog-size {megabytes}mb` \
-         there and on its replicas"
-    );
-    findings.warn(&fact, &remedy);
-}
-
-/// Bytes a second, between two replies to INFO.
-fn write_rate(earlier: &OwnedFrame, later: &OwnedFrame, time: Duration) -> u64 {
-    let growth = |name| number(later, name).unwrap_or(0).saturating_sub(number(earlier, name).unwrap_or(0));
-    let written = match number(earlier, "repl_backlog_active") {
-        _ if growth("rdb_changes_since_last_save") == 0 => 0,
-        Some(1) => growth("master_repl_offset"),
-        // A master counts no offset before its first replica, so all requests stand in for the writes.
-        _ => growth("total_net_input_bytes"),
-    };
-    (written as f64 / time.as_secs_f64()) as u64
 }
 
 /// The spool holds what the source has sent and the target has not taken yet: at worst the whole first copy.
@@ -190,21 +154,5 @@ mod tests {
             (findings.refusals.len(), findings.remarks.len())
         });
         assert_eq!(counts, [(1, 0), (0, 1), (0, 0)]);
-    }
-
-    #[test]
-    fn the_rate_counts_only_while_keys_change() {
-        let report = |active: u64, changes: u64, offset: u64| {
-            let text = format!(
-                "repl_backlog_active:{active}\nrdb_changes_since_last_save:{changes}\nmaster_repl_offset:{offset}\n\
-                 total_net_input_bytes:{}\n",
-                3 * offset
-            );
-            OwnedFrame::BulkString(text.into())
-        };
-        let rate = |active, changes| {
-            write_rate(&report(active, 0, 0), &report(active, changes, 100), Duration::from_secs(2))
-        };
-        assert_eq!([rate(1, 5), rate(0, 5), rate(0, 0)], [50, 150, 0]);
     }
 }

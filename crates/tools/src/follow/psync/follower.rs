@@ -6,16 +6,19 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
+use crate::client::memory::Memory;
 use crate::client::target::Address;
 use crate::follow::history::History;
+use crate::follow::output_limit::OutputLimit;
 use crate::follow::psync::lag::Lag;
 use crate::follow::psync::outbox::{Chunk, Outbox};
-use crate::follow::psync::position::{Point, Position};
+use crate::follow::psync::position::{Point, Position, former_settings};
 use crate::follow::psync::resume::{Cause, Plan, Standby, decide, would_lose_keys};
 use crate::follow::psync::spool::{Spool, unusable};
 use crate::follow::psync::state::{End, Import, Session, Upstream, pause};
 use crate::follow::psync::watch::{PATIENCE, Report, report};
 use crate::follow::psync::{sender, session};
+use crate::follow::settings::{Setting, Settings};
 use crate::follow::source::Master;
 use crate::follow::target::{ImportError, Importer, State};
 
@@ -38,6 +41,7 @@ struct Survey {
     history: History,
     backlog: u64,
     keys: u64,
+    former_settings: Settings,
 }
 
 struct Follower<'a> {
@@ -124,11 +128,28 @@ impl Follower<'_> {
         self.reached = Instant::now();
         match session.check() {
             Err(End::Again(why)) if self.copies >= MAX_COPIES => Err(End::Failed(format!(
-                "{MAX_COPIES} copies in a row have failed; the last: {why}. See the source's log, and raise its \
-                 client-output-buffer-limit for replicas and its repl-backlog-size"
+                "{MAX_COPIES} copies in a row have failed; the last: {why}. The source's log has the cause.{} Then run this again",
+                self.remedies().unwrap_or_default()
             ))),
             ended => ended,
         }
+    }
+
+    /// A sentence for each of the master's settings that can make its copies fail.
+    fn remedies(&self) -> Option<String> {
+        let (_, mut node) = self.import.source.connect(self.master, PATIENCE).ok()?;
+        let memory = Memory::of(&node.attempt(&["INFO"]).ok()?);
+        let settings = Settings::ask(&mut node);
+        let mut remedies = String::new();
+        if let Some(limit) = OutputLimit::of(&settings)
+            && let Some(bytes) = limit.bytes(0, &memory)
+        {
+            remedies += &format!(" If it is the output buffer limit, {}.", limit.remedy(bytes, &memory));
+        }
+        if settings.get(Setting::Diskless) == Some("no") {
+            remedies += " If it is the disk, run `CONFIG SET repl-diskless-sync yes` there.";
+        }
+        Some(remedies)
     }
 
     /// Asks the target first: a position that was read later could lie beyond the master's offset, and look like a lost write.
@@ -151,7 +172,11 @@ impl Follower<'_> {
         let [silence, lag] = [silence, lag].map(Duration::from_millis);
         let (address, mut node) = self.import.source.connect(self.master, PATIENCE)?;
         let Report { history, backlog, keys } = report(&mut node)?;
-        Ok(Survey { stored, silence, lag, keys_before, address, history, backlog, keys })
+        let former_settings = match stored.iter().find(|position| !position.is_empty()) {
+            Some(position) => former_settings(position),
+            None => Settings::ask(&mut node),
+        };
+        Ok(Survey { stored, silence, lag, keys_before, address, history, backlog, keys, former_settings })
     }
 
     fn session(&self, survey: &Survey, plan: &Plan) -> Result<Session, End> {
@@ -176,6 +201,7 @@ impl Follower<'_> {
         Ok(Session {
             source: source.clone(),
             master: self.master.clone(),
+            former_settings: survey.former_settings.clone(),
             upstream: Mutex::new(upstream),
             file: spool()?,
             origin: Default::default(),

@@ -1,6 +1,10 @@
 //! What a shard of the target remembers of one master. To the shard it is opaque bytes, which each batch compares and replaces.
 
 use crate::follow::history::History;
+use crate::follow::settings::Settings;
+
+/// What a shard stores of a position. Settings that would not fit are left out.
+const MAX_BYTES: usize = 256;
 
 /// A place in a master's replication stream. A shard at this point holds exactly what the master held there.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -61,8 +65,8 @@ pub struct Position {
 }
 
 impl Position {
-    /// As text, because operators see it in IMPORT STATUS.
-    pub fn encode(&self) -> Vec<u8> {
+    /// As text, because operators see it in IMPORT STATUS. The master's settings at the import's beginning stand in brackets.
+    pub fn encode(&self, former: &Settings) -> Vec<u8> {
         let Self { tool, batch, point } = self;
         let point = point.as_ref().map_or(
             "copying".into(),
@@ -70,12 +74,15 @@ impl Position {
                 format!("{id} {offset} {database} {slices} {reach} {last_write}")
             },
         );
-        format!("psync {tool:x} {batch} {point}").into_bytes()
+        let bare = format!("psync {tool:x} {batch} {point}");
+        let whole = format!("psync {tool:x} {batch} [{}] {point}", former.encode());
+        if whole.len() <= MAX_BYTES { whole.into_bytes() } else { bare.into_bytes() }
     }
 
     /// `None`: empty, or not written by [`Position::encode`].
     pub fn decode(bytes: &[u8]) -> Option<Self> {
-        let words = Vec::from_iter(std::str::from_utf8(bytes).ok()?.split(' '));
+        let parts = std::str::from_utf8(bytes).ok()?.split(['[', ']']);
+        let words = Vec::from_iter(parts.step_by(2).flat_map(str::split_whitespace));
         let ["psync", tool, batch, point @ ..] = &words[..] else { return None };
         let point = match *point {
             ["copying"] => None,
@@ -93,6 +100,12 @@ impl Position {
         };
         Some(Self { tool: u64::from_str_radix(tool, 16).ok()?, batch: batch.parse().ok()?, point })
     }
+}
+
+/// The settings that are stored with a position.
+pub fn former_settings(position: &[u8]) -> Settings {
+    let text = String::from_utf8_lossy(position);
+    text.split(['[', ']']).nth(1).map(Settings::decode).unwrap_or_default()
 }
 
 /// Offsets are signed in Redis. That bound leaves room to add to them.
@@ -116,7 +129,10 @@ mod tests {
             Some(Point { id: "ab".into(), offset: 7, database: 3, slices: 2, reach: 90, last_write: 90 }),
         ] {
             let position = Position { tool: u64::MAX, batch: 12, point };
-            assert_eq!(Position::decode(&position.encode()), Some(position));
+            let settings = Settings::decode("1,,3 2 1,yes");
+            let stored = position.encode(&settings);
+            assert_eq!(Position::decode(&stored), Some(position));
+            assert_eq!(former_settings(&stored), settings);
         }
         for other in ["", "scan 1 2 copying", "psync 1 2", "psync 1 2 ab -1 0 0 0"] {
             assert_eq!(Position::decode(other.as_bytes()), None);

@@ -41,7 +41,7 @@ pub fn apply(
 ) -> Result<(), End> {
     let new =
         Position { tool: import.tool, batch: import.batches.fetch_add(1, Relaxed), point: point.clone() }
-            .encode();
+            .encode(&session.former_settings);
     let (source, since) = (session.master.name.as_bytes(), Instant::now());
     loop {
         let batch = Batch {

@@ -14,6 +14,7 @@ use crate::follow::psync::lag::Lag;
 use crate::follow::psync::outbox::Outbox;
 use crate::follow::psync::position::Point;
 use crate::follow::psync::spool::Spool;
+use crate::follow::settings::Settings;
 use crate::follow::source::{Master, Source};
 use crate::follow::target::ImportError;
 
@@ -108,6 +109,8 @@ pub struct Upstream {
 pub struct Session {
     pub source: Source,
     pub master: Master,
+    /// The master's settings when the import began.
+    pub former_settings: Settings,
     pub upstream: Mutex<Upstream>,
     /// The RDB file of a first copy, and the point of the stream at which it was taken.
     pub file: Spool,
