@@ -5,6 +5,7 @@ import time
 
 from contents import assert_same, contents
 from harness import Redis, Side, Slotcast, SlotcastCluster, caught_up, follow, wait
+from moves import cut_over
 from programs import Skipped
 from resp import ReplyError, encode
 
@@ -156,9 +157,10 @@ def test_a_shard_that_breaks_after_another_has_ended_can_be_aborted() -> None:
         target.call("IMPORT", "APPLY", 8000, name, "late", "", 1, "following", 0, 0, 0, encode("NOSUCH", "key"))
     assert statuses(target) == ["ended", "broken", "open"]
     follow(source, target, "--finish").ends(1, "--abort")
-    follow(source, target, "--abort").ends(0, "keep their keys", "FLUSHALL")
+    follow(source, target, "--abort").ends(0, "keep their keys", "FLUSHALL on each master")
     assert (target.call("GET", "{b}mine"), statuses(target)) == ("1", ["ended", "none", "none"])
     follow(source, target, "--finish").ends(1, "aborted")
     for node in target.masters():
         node.call("FLUSHALL")
     caught_up(source, target, follow(source, target))
+    cut_over(source, target)

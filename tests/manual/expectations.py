@@ -146,6 +146,7 @@ MOVE = [
     Check("& FOLLOW=", "the target refuses writes", "(redis-cli -p 7101 set a 1 2>&1 || true) | grep READONLY"),
     Check("$SLOTCAST --verify", "the sides are equal", printed("^no difference")),
     Check("to-write 99", "slotcast goes on counting", has_key("-p 7101", "visits", "3")),
+    Check("to-write 99", "the setting to put back is named", printed("CONFIG SET min-replicas-to-write 0")),
     Check("to-write 99", "Redis keeps its keys", has_key("-p 7030", "visits", "2")),
     Check("--by-scan --finish", "Redis has slotcast's write", has_key("-p 7030", "visits", "3")),
     Check("--by-scan --finish", "Redis keeps the mark", prints("redis-cli -p 7030 exists slotcast:follow:mark", "1")),

@@ -324,7 +324,7 @@ pub fn abort(importer: &mut Importer) -> Result<&'static str, String> {
         "the target has no import, so nothing was removed"
     } else if statuses.iter().any(|status| status.state == State::Ended && ids.contains(&status.id)) {
         "the import was aborted, and the target takes writes. The shards where it had ended keep their keys; \
-         run FLUSHALL before you begin again"
+         run FLUSHALL on each master before you begin again"
     } else {
         "the import was aborted: the target is empty, and takes writes"
     })
