@@ -24,7 +24,7 @@ impl Id {
     pub fn new(source: &Source, by_scan: bool, random: u32) -> Self {
         let (prefix, streams) = if by_scan { (ID_PREFIX, 1) } else { ("", source.masters().len()) };
         let named = source.aliases().into_iter().next().unwrap_or_default();
-        let replicas = if by_scan { common_min_replicas(source) } else { None };
+        let replicas = if by_scan { agreed_min_replicas(source) } else { None };
         let replicas = replicas.map(|count| format!("w{count}")).unwrap_or_default();
         Self(format!("{prefix}{random:08x}{replicas}-{streams}@{}", label(&named)))
     }
@@ -81,7 +81,7 @@ impl Id {
 }
 
 /// `None` unless all masters tell the same, and it is not raised for the cutover yet.
-fn common_min_replicas(source: &Source) -> Option<u64> {
+fn agreed_min_replicas(source: &Source) -> Option<u64> {
     let mut values = source.masters().iter().map(|master| {
         let (_, mut node) = source.connect(master, PATIENCE).ok()?;
         Settings::ask(&mut node).number(Setting::MinReplicas)
