@@ -16,6 +16,7 @@ pub(crate) mod latecomers;
 pub(crate) mod memory;
 pub mod push;
 pub(crate) mod recorder;
+mod rewriting;
 pub(crate) mod script;
 pub(crate) mod split;
 pub(crate) mod wait;

@@ -96,6 +96,6 @@ mod tests {
         assert!(gone.is_empty(), "logs may hold {gone:?}");
         assert!(known().filter(|row| matches!(row.group, "json" | "bf")).all(|row| row.version == 6));
         let new: Vec<_> = known().filter(|row| row.version == NEWEST).map(|row| row.name).collect();
-        assert!(new.is_empty(), "these are refused during an upgrade: {new:?}");
+        assert_eq!(new, ["xnack", "xcfgset", "xidmprecord"], "these are refused during an upgrade");
     }
 }

@@ -11,7 +11,7 @@ use crate::script::function;
 use crate::set::set_algebra;
 use crate::sorted_set::{geo, sorted_set_algebra, sorted_set_range};
 use crate::spec::Command;
-use crate::stream::{stream_claim, stream_group, stream_info, stream_removal};
+use crate::stream::{stream_claim, stream_group, stream_info, stream_nack, stream_producers, stream_removal};
 use crate::string::{bitmap, hyperloglog, lcs, string_compare, string_increx, string_number, string_set};
 use crate::{blocking, bloom, hash, import, json, keys, list, script, set, sorted_set, stream, string};
 
@@ -42,6 +42,8 @@ pub const FAMILIES: &[&[Command]] = &[
     stream_claim::ROWS,
     stream_info::ROWS,
     stream_removal::ROWS,
+    stream_nack::ROWS,
+    stream_producers::ROWS,
     set::ROWS,
     set_algebra::ROWS,
     list::ROWS,

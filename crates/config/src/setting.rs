@@ -136,6 +136,10 @@ pub struct Live {
     pub maxmemory_clients: Portion,
     /// Bytes.
     pub proto_max_bulk_len: u64,
+    /// Seconds.
+    pub stream_idmp_duration: u32,
+    /// Idempotent ids for each producer.
+    pub stream_idmp_maxsize: u32,
     /// Bytes.
     pub client_query_buffer_limit: u64,
     pub client_output_buffer_limit: OutputLimits,

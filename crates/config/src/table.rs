@@ -257,6 +257,10 @@ pub static DIRECTIVES: &[Directive] = &[
          queues), or a part of maxmemory, as 5%. Beyond it the client that takes most is closed. 0: no limit."),
 
     // Limits of a client
+    live("stream-idmp-duration", Agreed, "100", Field::Number(|s| &mut s.stream_idmp_duration, 1, 86_400),
+        "Seconds for which a stream remembers a message of XADD IDMP. A stream takes it at its first such XADD; XCFGSET changes it."),
+    live("stream-idmp-maxsize", Agreed, "100", Field::Number(|s| &mut s.stream_idmp_maxsize, 1, 10_000),
+        "Such messages that a stream remembers of each producer. A stream takes it in the same way."),
     live("proto-max-bulk-len", Agreed, "64mb", Field::Bytes(|s| &mut s.proto_max_bulk_len, MIB, MAX_BULK),
         "The longest request or transaction (but for 1mb of keys and options), and so the longest value; a longer one is \
          refused. Every copy holds a value two or three times while it is written."),

@@ -71,8 +71,7 @@ const UNUSED: &[(&str, &str)] = &[
     ("cluster-slot-migration-max-archived-tasks", "32"), ("cluster-slot-migration-sync-buffer-drain-timeout", "60000"),
     ("cluster-slot-migration-write-pause-timeout", "10000"), ("key-memory-histograms", "no"),
     ("lazyexpire-nested-arbitrary-keys", "yes"), ("lookahead", "16"), ("slowlog-entry-max-argc", "32"),
-    ("slowlog-entry-max-string-len", "128"), ("stream-idmp-duration", "100"), ("stream-idmp-maxsize", "100"),
-    ("vset-force-single-threaded-execution", "no"),
+    ("slowlog-entry-max-string-len", "128"), ("vset-force-single-threaded-execution", "no"),
     // Valkey 8's and 9's.
     ("cluster-announce-client-ipv4", ""), ("cluster-announce-client-ipv6", ""), ("cluster-announce-client-port", "0"),
     ("cluster-announce-client-tls-port", "0"),

@@ -57,6 +57,7 @@ use crate::server::drain::Serving;
 use crate::server::push::feeding::Feeding;
 use crate::server::push::outbox::Outbox;
 use crate::server::recorder::Recorded;
+use crate::server::rewriting;
 use crate::server::wait::confirmed::Confirmed;
 use crate::server::wait::pending::{Awaited, Deadlines, Pending};
 use crate::server::wait::written::Written;
@@ -98,7 +99,7 @@ pub(crate) struct Connection {
     pub(super) feeding: Option<Box<Feeding>>,
     /// Received, not yet executed.
     pub(super) input: Input,
-    /// What comes before that, if commands are renamed.
+    /// What comes before that, if requests are rewritten.
     renaming: Option<Box<Renaming>>,
     /// To be sent, from `sent` on.
     pub(super) output: Vec<u8>,
@@ -173,7 +174,7 @@ impl Connection {
         server.publisher.connect(session.client.id, outbox.clone());
         session.make_known(&server.context);
         Self {
-            renaming: (!server.context.config.startup.renames.is_empty()).then(Box::default),
+            renaming: rewriting::is_needed(&server.context).then(Box::default),
             serving: Some(server.drain.serve()),
             recorded: Recorded::default(),
             server,
@@ -461,6 +462,10 @@ impl Connection {
         if self.gathering && self.outbox.drain(self.session.push_form(), &mut scratch.output) {
             self.note_any_write();
         }
+        // CONFIG SET can call for it at any time, but it begins only between requests.
+        if self.renaming.is_none() && self.input.is_empty() && rewriting::is_needed(&self.server.context) {
+            self.renaming = Some(Box::default());
+        }
         if let Some(renaming) = &mut self.renaming {
             renaming.receive(&scratch.input[..count]);
             return Poll::Ready(Ok(self.serve_renamed(scratch)));
@@ -475,12 +480,12 @@ impl Connection {
         Poll::Ready(Ok(halt))
     }
 
-    /// Executes what is whole of what was received, at a node that knows commands by other names.
+    /// Executes what is whole of what was received, at a node that rewrites requests.
     #[cold]
     fn serve_renamed(&mut self, scratch: &mut Scratch) -> Halt {
-        let (limits, config) = (self.limits(), &self.server.context.config);
+        let limits = self.limits();
         if let Some(renaming) = &mut self.renaming
-            && let Err(error) = renaming.pass_on(&config.startup.renames, &limits, &mut self.input)
+            && let Err(error) = renaming.pass_on(&self.server.context, &limits, &mut self.input)
         {
             Reply::new(&mut scratch.output, self.session.proto).error(&format!("ERR {error}"));
             self.refused = true;

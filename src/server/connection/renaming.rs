@@ -1,13 +1,13 @@
-//! What a connection receives at a node with `rename-command`, before it becomes its input.
+//! What a connection receives at a node that [rewrites requests](crate::server::rewriting), before it becomes its input.
 //!
-//! The input is parsed in many places, and its bytes go into logs and to other nodes. So it holds only whole requests with their
-//! commands' [own names](slotcast_session::renames). A node without renames has none of this.
+//! The input is parsed in many places, and its bytes go into logs and to other nodes. So it holds only whole requests that are
+//! rewritten already. Other nodes have none of this.
 
-use slotcast_config::renames::Renames;
-use slotcast_session::renames::unrenamed;
+use slotcast_session::context::Context;
 use slotcast_wire::request::{Limits, Parsed, ProtocolError, Request, RequestParser};
 
 use crate::server::connection::input::Input;
+use crate::server::rewriting::rewritten;
 
 /// See the module's documentation.
 #[derive(Default)]
@@ -29,7 +29,7 @@ impl Renaming {
     /// Moves the whole requests to `input`. `Err`: the first thing that is left to answer is no request.
     pub fn pass_on(
         &mut self,
-        renames: &Renames,
+        context: &Context,
         limits: &Limits,
         input: &mut Input,
     ) -> Result<(), ProtocolError> {
@@ -39,8 +39,8 @@ impl Renaming {
             let rest = &self.received[at..];
             match self.parser.parse(rest, limits, &mut request) {
                 Ok(Parsed::Request(length)) => {
-                    let unrenamed = unrenamed(renames, request.args(rest));
-                    input.append(unrenamed.as_ref().map_or(request.encoded(rest), |args| args.encoded()), 0);
+                    let rewritten = rewritten(context, request.args(rest));
+                    input.append(rewritten.as_ref().map_or(request.encoded(rest), |args| args.encoded()), 0);
                     at += length;
                 }
                 Ok(Parsed::Blank(length)) => at += length,

@@ -45,6 +45,7 @@ use slotcast_command::execute::refusal;
 use slotcast_command::import::IMPORTING;
 use slotcast_command::needs::needs;
 use slotcast_command::spec::{Command, Flags, Run};
+use slotcast_command::stream::version_of_options;
 use slotcast_config::setting::{EvictionPolicy, FillAck};
 use slotcast_keyspace::Keyspace;
 use slotcast_keyspace::journal::queue::Stage;
@@ -612,8 +613,12 @@ impl<'a> Dispatch<'a> {
     /// Whether some nodes of the cluster would not understand a request in their logs.
     pub(super) fn is_too_new(&self, command: &Command, args: Args<'_>) -> bool {
         let Some(View { topology, .. }) = self.view.as_deref() else { return false };
-        let needed =
-            || command.version_of(args).max(self.session.permit(command).map_or(0, |_| permit::SINCE));
+        let needed = || {
+            command
+                .version_of(args)
+                .max(version_of_options(command, args))
+                .max(self.session.permit(command).map_or(0, |_| permit::SINCE))
+        };
         topology.version < NEWEST && needed() > topology.version && !topology.nodes.is_empty()
     }
 

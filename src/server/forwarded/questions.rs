@@ -292,7 +292,7 @@ fn find(shard: &Shard, encoded: &[u8]) -> Option<(bool, Vec<u8>)> {
     let locked = shard.lock(&needs, shard.stamp.now());
     let fixed = with_last_ids(command, args, &locked).unwrap_or_else(|| args.into());
     let waits = |awaited: Awaited| {
-        awaited.check(&locked).is_ok() && awaited.keys.iter().all(|key| awaited.served_by(&locked, key) == 0)
+        awaited.check(&locked).is_ok() && awaited.keys.iter().all(|key| !awaited.finds(&locked, key))
     };
     let finds = !Awaited::by(command, fixed.as_args()).ok().flatten().is_some_and(waits);
     shard.ownership.missing(&needs).is_none().then(|| (finds, fixed.encoded().to_vec()))

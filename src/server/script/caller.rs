@@ -17,7 +17,6 @@ use slotcast_session::entry::Entry;
 use slotcast_session::pubsub::message::Message;
 use slotcast_session::pubsub::registry::Kind;
 use slotcast_session::remedy::with_remedy;
-use slotcast_session::renames::unrenamed;
 use slotcast_session::table::{entry_of, find, find_full};
 use slotcast_session::verdict::Verdict;
 use slotcast_shard::Shard;
@@ -30,6 +29,7 @@ use slotcast_wire::slot::slot_of;
 
 use crate::server::memory::fit::Fit;
 use crate::server::push::amendments::Amendment;
+use crate::server::rewriting::rewritten;
 use crate::server::{SINGLE, Server};
 
 /// Borrows both for a script that runs at once, and owns them for one that runs later.
@@ -170,8 +170,8 @@ impl<N: Borrow<Server>, S: Borrow<Session>> Caller for Client<N, S> {
         Ok((entry.command, entry.name))
     }
 
-    fn unrenamed(&self, args: Args<'_>) -> Option<OwnedArgs> {
-        unrenamed(&self.server.borrow().context.config.startup.renames, args)
+    fn rewritten(&self, args: Args<'_>) -> Option<OwnedArgs> {
+        rewritten(&self.server.borrow().context, args)
     }
 
     fn with_remedy(&self, error: CommandError) -> CommandError {
@@ -187,8 +187,8 @@ impl<N: Borrow<Server>, S: Borrow<Session>> Caller for Client<N, S> {
     }
 
     fn is_permitted(&self, args: Args<'_>) -> Result<bool, CommandError> {
-        let unrenamed = self.unrenamed(args);
-        let args = unrenamed.as_ref().map_or(args, OwnedArgs::as_args);
+        let rewritten = self.rewritten(args);
+        let args = rewritten.as_ref().map_or(args, OwnedArgs::as_args);
         let entry = entry(args, CommandError::text("ERR Invalid command passed to redis.acl_check_cmd()"))?;
         Ok(self.session.borrow().admits(entry, args).is_ok())
     }

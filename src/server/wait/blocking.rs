@@ -14,7 +14,6 @@ use slotcast_command::spec::{Command, Run};
 use slotcast_keyspace::Keyspace;
 use slotcast_keyspace::effect::Nobody;
 use slotcast_keyspace::locked::{Locked, Needs};
-use slotcast_keyspace::parking::{Priority, is_contended};
 use slotcast_session::shared::clients::Unblocked;
 use slotcast_shard::Shard;
 use slotcast_shard::asker::PieceReply;
@@ -142,13 +141,7 @@ fn check((command, args): Resolved<'_>, needs: &Needs) -> Result<(), CommandErro
 
 /// Looks whether there is something for a waiter, once its slots are free. A new topology makes all waiters look at once.
 async fn look_again(shard: &Shard, waiter: &Arc<Waiter>, must_look: &mut bool) {
-    let mut head = None;
-    while is_contended()
-        && let Err(taken) = shard.probe(waiter.request(), Priority::of(head.as_ref()))
-    {
-        drop(head);
-        head = Some(Box::pin(taken.wait()).await);
-    }
+    let _head = shard.await_slots(waiter).await;
     shard.look_for(waiter);
     *must_look = false;
 }

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use slotcast_base::id::StreamId;
+use slotcast_base::time::Millis;
 use slotcast_keyspace::locked::Locked;
 use slotcast_keyspace::types::stream::Stream;
 use slotcast_keyspace::types::value::Typed;
@@ -23,6 +24,8 @@ pub struct Awaited {
     pub keys: SmallVec<[Box<[u8]>; 1]>,
     /// Requests with the same one compete for what a key has.
     pub queue: Box<[u8]>,
+    /// The least idle time of `XREADGROUP … CLAIM`.
+    pub claim: Option<Millis>,
     what: What,
 }
 
@@ -41,11 +44,13 @@ impl Awaited {
         if !command.flags.has(Flags::BLOCKING) {
             return Ok(None);
         }
+        let mut claim = None;
         let what = match command.group {
             "list" => What::Elements("list"),
             "sorted-set" => What::Elements("zset"),
             _ => {
                 let reading = Reading::parse(args, command.is_write())?;
+                claim = reading.claim;
                 let ids = || reading.streams().map(|(_, after)| after);
                 match reading.group {
                     _ if reading.block.is_none() => return Ok(None),
@@ -69,10 +74,29 @@ impl Awaited {
             let positions = only.key_positions(args).unwrap_or_default();
             keys.extend(positions.iter().map(|position| Box::from(args.at(*position as usize))));
         }
-        Ok(Some(Self { keys, queue, what }))
+        Ok(Some(Self { keys, queue, claim, what }))
     }
 
-    /// How many requests that wait for this can be served by a key.
+    /// Whether a key has something for this request.
+    pub fn finds(&self, locked: &Locked<'_>, key: &[u8]) -> bool {
+        self.served_by(locked, key) > 0 || self.claims_at(locked, key).is_some_and(|due| due <= locked.now())
+    }
+
+    /// From when on this request can claim an entry of a key, if the key stays as it is.
+    pub fn claims_at(&self, locked: &Locked<'_>, key: &[u8]) -> Option<Millis> {
+        Some(self.claim?.saturating_add(self.idle_since(locked, key)?))
+    }
+
+    /// Since when the entry has been idle that is claimed next in this request's group.
+    pub fn idle_since(&self, locked: &Locked<'_>, key: &[u8]) -> Option<Millis> {
+        let What::Unread(group, _) = &self.what else { return None };
+        let value = locked.live(key)?.value();
+        let stream = value.of::<Stream>()?;
+        let (delivered, _) = stream.claimable(stream.group(group)?).next()?;
+        Some(delivered.min(locked.now()))
+    }
+
+    /// How many requests that wait for this can be served by a key, without claiming.
     pub fn served_by(&self, locked: &Locked<'_>, key: &[u8]) -> usize {
         let Some(value) = locked.live(key).map(|record| record.value()) else {
             // A group that is gone is an answer too.
@@ -111,7 +135,7 @@ impl Awaited {
                 Some(record) if record.value().type_name() != type_name => {
                     return Err(CommandError::WRONG_TYPE);
                 }
-                Some(_) if self.served_by(locked, key) > 0 => return Ok(()),
+                Some(_) if self.finds(locked, key) => return Ok(()),
                 _ => {}
             }
         }

@@ -126,8 +126,8 @@ pub trait Stage: Texts {
 pub trait Caller: Statistics {
     /// The row of what a script calls and its whole name, if the user may call it.
     fn admit(&self, args: Args<'_>, database: u32) -> Result<(&'static Command, &'static str), CommandError>;
-    /// The call under its command's own name, if the node knows commands by other names (`rename-command`).
-    fn unrenamed(&self, _: Args<'_>) -> Option<OwnedArgs> {
+    /// The call as a log is to hold it, if its meaning depends on the node's configuration (`rename-command`, `stream-idmp-*`).
+    fn rewritten(&self, _: Args<'_>) -> Option<OwnedArgs> {
         None
     }
     /// How many databases the node has.
@@ -449,8 +449,8 @@ impl Running<'_, '_> {
         }
         let (start, caller) = (out.len(), self.setting.caller);
         let reply = &mut Reply::new(out, proto);
-        let unrenamed = caller.unrenamed(args);
-        let call = unrenamed.as_ref().map_or(args, OwnedArgs::as_args);
+        let rewritten = caller.rewritten(args);
+        let call = rewritten.as_ref().map_or(args, OwnedArgs::as_args);
         let (name, answered) = match args.name() {
             b"acl_check_cmd" if args.len() > 1 => (
                 None,

@@ -3,16 +3,21 @@
 //! Names that begin with `__inval__:` are no keys here: they stand for the invalidation logs, which the session answers
 //! for (`session::commands::log_stream`).
 
+pub mod idempotence;
 pub(crate) mod stream_claim;
 pub(crate) mod stream_group;
 pub(crate) mod stream_info;
+pub(crate) mod stream_nack;
+pub mod stream_producers;
 pub(crate) mod stream_removal;
 
 use slotcast_base::id::StreamId;
+use slotcast_base::time::Millis;
+use slotcast_base::version::NEWEST;
 use slotcast_keyspace::event::{Class, Event};
 use slotcast_keyspace::locked::Locked;
 use slotcast_keyspace::types::collection::Collection;
-use slotcast_keyspace::types::stream::{Keep, Marks, References, Stream};
+use slotcast_keyspace::types::stream::{EXTENDED_SINCE, Keep, Marks, References, Stream};
 use slotcast_keyspace::types::stream_block::Entry;
 use slotcast_wire::args::Args;
 use slotcast_wire::invalidation::LOG_PREFIX;
@@ -23,6 +28,7 @@ use crate::argument::{integer, is_word};
 use crate::error::{CommandError, Outcome};
 use crate::reply_limit::Room;
 use crate::spec::{Command, Find, Flags, KeySpec, one_key};
+use crate::stream::idempotence::Idempotence;
 
 const GROUP: &str = "stream";
 const RANGE_COST: &str = "O(N) with N being the number of elements returned.";
@@ -149,6 +155,10 @@ pub fn write_id(id: StreamId, reply: &mut Reply<'_>) {
 /// Writes an entry: its id, its fields.
 pub fn write_entry(entry: Entry<'_>, reply: &mut Reply<'_>) {
     reply.array(2);
+    write_id_and_fields(entry, reply);
+}
+
+fn write_id_and_fields(entry: Entry<'_>, reply: &mut Reply<'_>) {
     write_id(entry.id, reply);
     let fields = entry.fields();
     reply.array(fields.len() * 2);
@@ -192,6 +202,21 @@ pub fn passed_over(keys: &Locked<'_>, args: Args<'_>, is_add: bool) -> usize {
     stream.map_or(0, |stream| stream.groups().map(|(_, group)| group.pending_len()).sum())
 }
 
+/// Whether an XADD is valid in its options, and has IDMP or IDMPAUTO among them.
+fn names_producer(args: Args<'_>) -> bool {
+    Options::parse(args, true, NEWEST).is_ok_and(|options| options.idempotence.producer.is_some())
+}
+
+/// Since which version nodes know the options of a request on streams; 0 if its command's own version says that.
+pub fn version_of_options(command: &Command, args: Args<'_>) -> u16 {
+    let is_extended = match command.name {
+        "xadd" => names_producer(args),
+        "xreadgroup" => Reading::parse(args, true).is_ok_and(|reading| reading.claim.is_some()),
+        _ => false,
+    };
+    if is_extended { EXTENDED_SINCE } else { 0 }
+}
+
 /// Which entries go when a stream is trimmed.
 struct Trim {
     keep: Keep,
@@ -200,7 +225,8 @@ struct Trim {
 }
 
 /// What stands before the fields of XADD, or behind the key of XTRIM.
-struct Options {
+struct Options<'a> {
+    idempotence: Idempotence<'a>,
     trim: Option<Trim>,
     /// XADD makes no stream.
     existing: bool,
@@ -208,8 +234,9 @@ struct Options {
     end: usize,
 }
 
-impl Options {
-    fn parse(args: Args<'_>, is_add: bool, rules: u16) -> Result<Options, CommandError> {
+impl<'a> Options<'a> {
+    fn parse(args: Args<'a>, is_add: bool, rules: u16) -> Result<Self, CommandError> {
+        let mut idempotence = Idempotence::default();
         let mut how = None;
         let (mut keep, mut limit, mut approximate, mut existing, mut at) = (None, None, false, false, 2);
         while let Some(word) = args.get(at) {
@@ -240,10 +267,16 @@ impl Options {
                 existing = true;
             } else if let (None, Some(named), 3..) = (how, references(word), rules) {
                 how = Some(named);
+            } else if is_add
+                && rules >= EXTENDED_SINCE
+                && let Some(length) = idempotence.parse(args.from(at))?
+            {
+                at += length - 1;
             } else if is_add {
                 // Redis names a wrong id before a wrong LIMIT.
-                if limit.is_some() && rules >= 3 {
+                if limit.is_some() && rules >= 3 || idempotence.producer.is_some() {
                     wanted_id(word)?;
+                    idempotence.check_id(word)?;
                 }
                 break;
             } else {
@@ -251,28 +284,34 @@ impl Options {
             }
             at += 1;
         }
-        let error = match (&keep, limit) {
-            (None, Some(1..)) => {
-                "ERR syntax error, LIMIT cannot be used without specifying a trimming strategy"
-            }
-            (None, _) if !is_add => "ERR syntax error, XTRIM must be called with a trimming strategy",
-            (_, Some(_)) if !approximate => {
-                "ERR syntax error, LIMIT cannot be used without the special ~ option"
-            }
-            _ => "",
-        };
-        if !error.is_empty() {
-            return Err(CommandError::text(error));
-        }
-        let most = match limit {
-            Some(0) => usize::MAX,
-            Some(most) => most,
-            None if approximate => TRIMMED_AT_ONCE,
-            None => usize::MAX,
-        };
+        let most = most_trimmed(keep, limit, approximate, is_add)?;
         let how = how.unwrap_or_default();
-        Ok(Options { trim: keep.map(|keep| Trim { keep, most, how }), existing, end: at })
+        Ok(Options { idempotence, trim: keep.map(|keep| Trim { keep, most, how }), existing, end: at })
     }
+}
+
+/// Checks that the options of a trim go together, and returns how many entries it may remove.
+fn most_trimmed(
+    keep: Option<Keep>,
+    limit: Option<usize>,
+    approximate: bool,
+    is_add: bool,
+) -> Result<usize, CommandError> {
+    let error = match (keep, limit) {
+        (None, Some(1..)) => "ERR syntax error, LIMIT cannot be used without specifying a trimming strategy",
+        (None, _) if !is_add => "ERR syntax error, XTRIM must be called with a trimming strategy",
+        (_, Some(_)) if !approximate => "ERR syntax error, LIMIT cannot be used without the special ~ option",
+        _ => "",
+    };
+    if !error.is_empty() {
+        return Err(CommandError::text(error));
+    }
+    Ok(match limit {
+        Some(0) => usize::MAX,
+        Some(most) => most,
+        None if approximate => TRIMMED_AT_ONCE,
+        None => usize::MAX,
+    })
 }
 
 /// The two parts of XADD's id; none: the stream chooses.
@@ -299,6 +338,13 @@ fn xadd(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome
         return Err(CommandError::text("ERR The ID specified in XADD must be greater than 0-0"));
     }
     can_be_made(key)?;
+    let submission = options.idempotence.submission(fields);
+    if let Some(submission) = &submission
+        && let Some(entry) = submission.deduplicate(keys, key, wanted)?
+    {
+        write_id(entry, reply);
+        return Ok(());
+    }
     let stream = keys.get::<Stream>(key)?;
     if stream.is_none() && options.existing {
         reply.null();
@@ -320,8 +366,13 @@ fn xadd(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome
         return Err(NOT_NEWEST);
     }
     let pairs = (0..fields.len() / 2).map(|pair| (fields.at(pair * 2), fields.at(pair * 2 + 1)));
+    let now = keys.now();
     let trimmed = keys.edit(key, |stream: &mut Stream| {
         stream.append(id, pairs);
+        if let Some(submission) = submission {
+            submission.record(stream, id);
+        }
+        stream.free_expired_iids(now);
         (true, options.trim.map_or(0, |Trim { keep, most, how }| stream.trim_with(keep, most, how)))
     })?;
     if trimmed > 0 {
@@ -466,6 +517,8 @@ pub struct Reading<'a> {
     pub count: usize,
     /// How long to wait for some, in milliseconds.
     pub block: Option<u64>,
+    /// Pending entries that have been idle for so long come before the new ones.
+    pub claim: Option<Millis>,
     keys: Args<'a>,
     streams: usize,
 }
@@ -473,19 +526,35 @@ pub struct Reading<'a> {
 impl<'a> Reading<'a> {
     /// `is_group`: XREADGROUP.
     pub fn parse(args: Args<'a>, is_group: bool) -> Result<Self, CommandError> {
+        Self::parse_by(NEWEST, args, is_group)
+    }
+
+    /// The same, with the options and errors of a version.
+    fn parse_by(rules: u16, args: Args<'a>, is_group: bool) -> Result<Self, CommandError> {
         let only_in_groups = |option: &str| {
             let text =
                 format!("ERR The {option} option is only supported by XREADGROUP. You called XREAD instead.");
             CommandError(text.into())
         };
-        let mut reading =
-            Reading { group: None, noack: false, count: usize::MAX, block: None, keys: args, streams: 0 };
+        let mut reading = Reading {
+            group: None,
+            noack: false,
+            count: usize::MAX,
+            block: None,
+            claim: None,
+            keys: args,
+            streams: 0,
+        };
         let mut at = 1;
         while let Some(word) = args.get(at) {
             let more = args.len() - at - 1;
             if is_word(word, "streams") && more > 0 {
                 if more % 2 == 1 {
-                    return Err(if is_group { UNBALANCED_IN_GROUP } else { UNBALANCED });
+                    return Err(match rules {
+                        ..5 => OLD_UNBALANCED,
+                        _ if is_group => UNBALANCED_IN_GROUP,
+                        _ => UNBALANCED,
+                    });
                 }
                 (reading.keys, reading.streams) = (args.from(at + 1), more / 2);
                 break;
@@ -502,6 +571,12 @@ impl<'a> Reading<'a> {
                 }
                 reading.group = Some((args.at(at + 1), args.at(at + 2)));
                 at += 3;
+            } else if is_word(word, "claim") && more > 0 && rules >= EXTENDED_SINCE {
+                if !is_group {
+                    return Err(only_in_groups("CLAIM"));
+                }
+                reading.claim = Some(least_idle_time(args.at(at + 1))?);
+                at += 2;
             } else if is_word(word, "noack") {
                 if !is_group {
                     return Err(only_in_groups("NOACK"));
@@ -519,18 +594,17 @@ impl<'a> Reading<'a> {
         }
     }
 
-    /// The same, with the errors of a version.
-    fn parse_by(rules: u16, args: Args<'a>, is_group: bool) -> Result<Self, CommandError> {
-        let is_reworded =
-            |error: &CommandError| rules < 5 && [UNBALANCED, UNBALANCED_IN_GROUP].contains(error);
-        Self::parse(args, is_group).map_err(|error| if is_reworded(&error) { OLD_UNBALANCED } else { error })
-    }
-
     /// The streams, each with the id behind which to read.
     pub fn streams(&self) -> impl Iterator<Item = (&'a [u8], &'a [u8])> + use<'a> {
         let (keys, streams) = (self.keys, self.streams);
         (0..streams).map(move |stream| (keys.at(stream), keys.at(streams + stream)))
     }
+}
+
+fn least_idle_time(arg: &[u8]) -> Result<Millis, CommandError> {
+    let idle =
+        parse_i64(arg).ok_or(CommandError::text("ERR min-idle-time is not an integer or out of range"))?;
+    Millis::try_from(idle).map_err(|_| CommandError::text("ERR min-idle-time must be a positive integer"))
 }
 
 /// How long to wait, in milliseconds.

@@ -129,8 +129,7 @@ fn xclaim(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outco
         });
         for id in &claim.ids {
             let pending = stream.group(name).and_then(|group| group.pending_at(*id));
-            let (is_pending, fits) =
-                (pending.is_some(), pending.is_none_or(|it| now.saturating_sub(it.delivered) >= idle));
+            let (is_pending, fits) = (pending.is_some(), pending.is_none_or(|it| it.has_idled(idle, now)));
             let times = pending.map_or(1, |pending| pending.times);
             if !stream.has(*id) {
                 // What is gone from the stream can't be worked on any more.
@@ -140,7 +139,8 @@ fn xclaim(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outco
             if !fits || !is_pending && !claim.force {
                 continue;
             }
-            let times = claim.times.unwrap_or(times + u64::from(!claim.only_ids));
+            let times =
+                claim.times.unwrap_or(if claim.only_ids { times } else { caller.count_delivery(times) });
             stream.edit_group(name, |group| caller.take(group, *id, claim.delivered, times));
             if let Err(error) = write_claimed(stream, *id, claim.only_ids, (&mut room, reply)) {
                 return (true, Err(error));
@@ -202,10 +202,9 @@ fn xautoclaim(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> O
     let written = edit(keys, key, |stream| {
         stream.edit_group(name, |group| joined = caller.join(group));
         let pending = stream.group(name).into_iter().flat_map(|group| group.pending(start, StreamId::MAX));
-        let mut looked =
-            pending.map(|(id, pending)| (id, pending.delivered, pending.times)).take(count * LOOKS + 1);
+        let mut looked = pending.take(count * LOOKS + 1);
         let (mut taken, mut gone, mut looks, mut next) = (Vec::new(), Vec::new(), 0, StreamId::MIN);
-        for (id, delivered, times) in &mut looked {
+        for (id, pending) in &mut looked {
             if looks == count * LOOKS || taken.len() + gone.len() == count {
                 next = id;
                 break;
@@ -213,8 +212,8 @@ fn xautoclaim(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> O
             looks += 1;
             if !stream.has(id) {
                 gone.push(id);
-            } else if now.saturating_sub(delivered) >= idle {
-                taken.push((id, times + u64::from(!only_ids)));
+            } else if pending.has_idled(idle, now) {
+                taken.push((id, if only_ids { pending.times } else { caller.count_delivery(pending.times) }));
             }
         }
         drop(looked);

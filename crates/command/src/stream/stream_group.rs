@@ -5,7 +5,7 @@ use slotcast_base::time::Millis;
 use slotcast_keyspace::event::{Class, Event};
 use slotcast_keyspace::locked::Locked;
 use slotcast_keyspace::types::consumer_group::{Activity, Consumer, Group, Pending};
-use slotcast_keyspace::types::stream::Stream;
+use slotcast_keyspace::types::stream::{EXTENDED_SINCE, Stream};
 use slotcast_wire::args::Args;
 use slotcast_wire::reply::Reply;
 
@@ -14,12 +14,14 @@ use crate::error::{CommandError, Outcome};
 use crate::reply_limit::Room;
 use crate::spec::{Command, Find, Flags, KeySpec, one_key};
 use crate::stream::{
-    Reading, can_be_made, close_streams, edit, id, interval, open_stream, write_entries, write_entry,
-    write_id,
+    Reading, can_be_made, close_streams, edit, id, interval, open_stream, write_entry, write_id,
+    write_id_and_fields,
 };
 
 const GROUP: &str = "stream";
 const JOINED: Event = Event::new(Class::Stream, "xgroup-createconsumer");
+/// The delivery count that `XNACK … FATAL` sets. Further deliveries leave it as it is.
+pub(super) const MAX_DELIVERIES: u64 = i64::MAX as u64;
 
 const fn subcommand_key(flags: &'static str) -> KeySpec {
     KeySpec { flags, begin: 2, find: Find::Range { last: 0, step: 1 } }
@@ -212,6 +214,11 @@ impl<'a> Caller<'a> {
         self.record(group, Activity::At(self.now));
     }
 
+    /// An entry's delivery count after a further delivery.
+    pub(super) fn count_delivery(self, times: u64) -> u64 {
+        if times >= MAX_DELIVERIES && self.rules >= EXTENDED_SINCE { times } else { times.wrapping_add(1) }
+    }
+
     fn record(self, group: &mut Group, active: Activity) {
         if self.rules >= 5 {
             group.set_active(self.name, active);
@@ -278,7 +285,7 @@ fn xreadgroup(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> O
         };
         wanted.push((key, after));
     }
-    let (mark, mut found, now, mut room) = (reply.mark(), 0, keys.now(), Room::default());
+    let (mark, mut found, mut room) = (reply.mark(), 0, Room::default());
     let caller = Caller::new(keys, consumer);
     for (key, wanted) in wanted {
         let read = edit(keys, key, |stream| {
@@ -286,8 +293,8 @@ fn xreadgroup(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> O
             let found = match wanted {
                 Wanted::New => hand_out(stream, (key, group, caller), &reading, (&mut room, reply)),
                 Wanted::History(after) => {
-                    let reader = (key, group, consumer);
-                    tell_again(stream, reader, (after, reading.count), now, (&mut room, reply))
+                    let reader = (key, group, caller);
+                    tell_again(stream, reader, (after, reading.count), (&mut room, reply))
                 }
             };
             // Even if there is nothing to read: the consumer was heard of.
@@ -303,56 +310,93 @@ fn xreadgroup(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> O
     Ok(())
 }
 
-/// Hands new entries to a consumer; whether there were any.
+/// Hands a consumer the entries that it claims, and then new ones; whether there were any.
 fn hand_out(
     stream: &mut Stream,
     (key, group, caller): (&[u8], &[u8], Caller<'_>),
     reading: &Reading<'_>,
     (room, reply): (&mut Room, &mut Reply<'_>),
 ) -> Result<bool, CommandError> {
-    let state = stream.group(group).map(|state| (state.last, state.read));
-    let Some((mut last, mut read)) = state else { return Ok(false) };
-    let Some(from) = last.next() else { return Ok(false) };
-    if stream.range(from, StreamId::MAX).next().is_none() {
+    let Some(state) = stream.group(group) else { return Ok(false) };
+    let start = reply.mark();
+    open_stream(key, reply);
+    let mark = reply.mark();
+    let mut write = |entry, idle: Millis, times: u64| {
+        let start = reply.mark();
+        if reading.claim.is_some() {
+            reply.array(4);
+            write_id_and_fields(entry, reply);
+            reply.integer(idle as i64);
+            reply.integer(times as i64);
+        } else {
+            write_entry(entry, reply);
+        }
+        room.take(reply, start)
+    };
+    let mut claimed = Vec::new();
+    if let Some(least) = reading.claim {
+        let idle =
+            stream.claimable(state).map(|(delivered, entry)| (caller.now.saturating_sub(delivered), entry));
+        for (idle, entry) in idle.take_while(|(idle, _)| *idle >= least).take(reading.count) {
+            let times = state.pending_at(entry.id).map_or(0, |pending| pending.times);
+            write(entry, idle, times)?;
+            claimed.push((entry.id, caller.count_delivery(times)));
+        }
+    }
+    let mut handed = Vec::new();
+    let unread = state.last.next().into_iter().flat_map(|from| stream.range(from, StreamId::MAX));
+    for entry in unread.take(reading.count - claimed.len()) {
+        write(entry, 0, 0)?;
+        handed.push(entry.id);
+    }
+    if claimed.is_empty() && handed.is_empty() {
+        reply.truncate(start);
         return Ok(false);
     }
-    open_stream(key, reply);
-    let mut handed = Vec::new();
-    write_entries(
-        stream.range(from, StreamId::MAX).take(reading.count).inspect(|entry| handed.push(entry.id)),
-        room,
-        reply,
-    )?;
+    reply.array_at(mark, claimed.len() + handed.len());
+    let (last, read) = position_behind(stream, state, &handed, caller.rules);
+    stream.edit_group(group, |state| {
+        state.last = last;
+        state.read = read;
+        let new = handed.into_iter().filter(|_| !reading.noack).map(|id| (id, 1));
+        for (id, times) in claimed.into_iter().chain(new) {
+            caller.take(state, id, caller.now, times);
+        }
+    });
+    Ok(true)
+}
+
+/// A group's last id and its count of read entries, once it has read these.
+fn position_behind(
+    stream: &Stream,
+    group: &Group,
+    handed: &[StreamId],
+    rules: u16,
+) -> (StreamId, Option<u64>) {
+    let mut last = group.last;
+    let mut read = group.read;
     let first = stream.first().map_or(StreamId::MIN, |entry| entry.id);
-    for id in &handed {
+    for id in handed {
         // Entries that were removed between the last one and this one count as read.
-        let is_next = match caller.rules {
+        let is_next = match rules {
             5.. => last >= first && !stream.has_gaps_from(last),
             _ => !stream.has_gaps_from(*id),
         };
         read = read.filter(|_| is_next).map(|read| read + 1).or_else(|| stream.ordinal(*id));
         last = *id;
     }
-    stream.edit_group(group, |state| {
-        state.last = last;
-        state.read = read;
-        if !reading.noack {
-            handed.iter().for_each(|id| caller.take(state, *id, caller.now, 1));
-        }
-    });
-    Ok(true)
+    (last, read)
 }
 
 /// Tells a consumer again what it has not acknowledged. That is an answer even if there is nothing.
 fn tell_again(
     stream: &mut Stream,
-    (key, group, consumer): (&[u8], &[u8], &[u8]),
+    (key, group, caller): (&[u8], &[u8], Caller<'_>),
     (after, count): (StreamId, usize),
-    now: Millis,
     (room, reply): (&mut Room, &mut Reply<'_>),
 ) -> Result<bool, CommandError> {
     open_stream(key, reply);
-    let owner = stream.group(group).and_then(|group| group.consumer(consumer));
+    let owner = stream.group(group).and_then(|group| group.consumer(caller.name));
     let from = after.next();
     let ids = owner.zip(from).into_iter().flat_map(|(owner, from)| owner.pending(from));
     let ids: Vec<StreamId> = ids.take(count).collect();
@@ -370,7 +414,7 @@ fn tell_again(
         room.take(reply, start)?;
         stream.edit_group(group, |group| {
             let times = group.pending_at(id).map_or(0, |pending| pending.times);
-            group.assign(id, consumer, now, times + 1);
+            group.assign(id, caller.name, caller.now, caller.count_delivery(times));
         });
     }
     Ok(true)
@@ -417,12 +461,16 @@ fn xpending(keys: &Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome
         Some(owner) => &mut group.pending_with(owner, start, end),
         None => &mut group.pending(start, end),
     };
-    let idles_for = |pending: &Pending| keys.now().saturating_sub(pending.delivered) as i64;
+    let idles_for = |pending: &Pending| match pending.owner {
+        Some(_) => keys.now().saturating_sub(pending.delivered) as i64,
+        None => -1,
+    };
+    let least = Millis::try_from(idle).unwrap_or(0);
     let (mark, mut shown) = (reply.mark(), 0);
-    for (id, pending) in pending.filter(|(_, pending)| idles_for(pending) >= idle).take(count) {
+    for (id, pending) in pending.filter(|(_, pending)| pending.has_idled(least, keys.now())).take(count) {
         reply.array(4);
         write_id(id, reply);
-        reply.bulk(&pending.owner);
+        reply.bulk(pending.owner_name());
         reply.integer(idles_for(pending));
         reply.integer(pending.times as i64);
         shown += 1;

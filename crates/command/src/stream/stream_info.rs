@@ -2,9 +2,11 @@
 
 use slotcast_base::codec::short_len;
 use slotcast_base::id::StreamId;
+use slotcast_base::time::Millis;
 use slotcast_keyspace::locked::Locked;
 use slotcast_keyspace::types::collection::Collection;
 use slotcast_keyspace::types::consumer_group::Group;
+use slotcast_keyspace::types::producers::Producers;
 use slotcast_keyspace::types::stream::{Marks, Stream};
 use slotcast_keyspace::types::stream_block::Entry;
 use slotcast_wire::args::Args;
@@ -108,7 +110,9 @@ fn stream(keys: &Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
     };
     let stream = keys.get::<Stream>(args.at(2))?.ok_or(CommandError::NO_SUCH_KEY)?;
     let marks = stream.marks();
-    reply.map(if count.is_some() { 9 } else { 10 });
+    // A client such as go-redis fails on a field that it does not know, so a stream has Redis 8's only if it uses what they tell of.
+    let is_extended = if count.is_some() { stream.is_extended() } else { stream.producers().is_some() };
+    reply.map(9 + usize::from(count.is_none()) + if is_extended { PRODUCER_FIELDS } else { 0 });
     write_number("length", stream.len() as u64, reply);
     let blocks = if keys.rules < 5 { logged_blocks(stream) } else { stream.blocks() as u64 };
     write_number("radix-tree-keys", blocks, reply);
@@ -117,6 +121,9 @@ fn stream(keys: &Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
     write_named_id("max-deleted-entry-id", marks.deleted, reply);
     write_number("entries-added", marks.added, reply);
     write_named_id("recorded-first-entry-id", stream.first().map_or(StreamId::MIN, |entry| entry.id), reply);
+    if is_extended {
+        write_producers(stream.producers().unwrap_or(&Producers::default()), keys.now(), reply);
+    }
     let Some(count) = count else {
         write_number("groups", stream.groups().len() as u64, reply);
         write_end("first-entry", stream.first(), reply);
@@ -127,8 +134,23 @@ fn stream(keys: &Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
     write_entries(stream.range(StreamId::MIN, StreamId::MAX).take(count), &mut Room::default(), reply)?;
     reply.bulk(b"groups");
     reply.array(stream.groups().len());
-    stream.groups().for_each(|(name, group)| write_group(stream, (name, group), count, keys.rules, reply));
+    for group in stream.groups() {
+        write_group(stream, group, count, keys.rules, is_extended, reply);
+    }
     Ok(())
+}
+
+/// How many fields [`write_producers`] writes.
+const PRODUCER_FIELDS: usize = 6;
+
+fn write_producers(producers: &Producers, now: Millis, reply: &mut Reply<'_>) {
+    let (pids, iids) = producers.tracked(now);
+    write_number("idmp-duration", producers.retention().duration, reply);
+    write_number("idmp-maxsize", producers.retention().size, reply);
+    write_number("pids-tracked", pids as u64, reply);
+    write_number("iids-tracked", iids as u64, reply);
+    write_number("iids-added", producers.added, reply);
+    write_number("iids-duplicates", producers.duplicates, reply);
 }
 
 fn write_end(name: &str, entry: Option<Entry<'_>>, reply: &mut Reply<'_>) {
@@ -155,21 +177,25 @@ fn write_group(
     (name, group): (&[u8], &Group),
     count: usize,
     rules: u16,
+    is_extended: bool,
     reply: &mut Reply<'_>,
 ) {
-    reply.map(7);
+    reply.map(7 + usize::from(is_extended));
     reply.bulk(b"name");
     reply.bulk(name);
     write_named_id("last-delivered-id", group.last, reply);
     write_known("entries-read", group.read, reply);
     write_known("lag", lag(stream, group, rules), reply);
     write_number("pel-count", group.pending_len() as u64, reply);
+    if is_extended {
+        write_number("nacked-count", group.nacked_len() as u64, reply);
+    }
     reply.bulk(b"pending");
     reply.array(group.pending_len().min(count));
     for (id, pending) in group.pending(StreamId::MIN, StreamId::MAX).take(count) {
         reply.array(4);
         write_id(id, reply);
-        reply.bulk(&pending.owner);
+        reply.bulk(pending.owner_name());
         reply.integer(pending.delivered as i64);
         reply.integer(pending.times as i64);
     }

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use crate::rdb::dialect::Dialect;
 use crate::rdb::payload::dump_in;
 use crate::rdb::source::Source;
+use crate::rdb::stream_extension;
 use crate::rdb::template::Templates;
 use crate::rdb::unfit::Unfit;
 use crate::rdb::value::read_value;
@@ -30,6 +31,8 @@ pub struct Place {
     pub(super) bytes: Range<u64>,
     /// The elements of all parts but the last.
     pub(super) earlier: usize,
+    /// A stream's extension, which stands outside of the value.
+    pub(super) extension: Option<Vec<u8>>,
 }
 
 impl Place {
@@ -45,12 +48,14 @@ impl Place {
     }
 
     fn whole_in(&self, store: Store<'_>) -> Result<Value, Unfit> {
-        read_value(
+        let mut value = read_value(
             self.kind,
             self.version,
             &self.templates,
             &mut Source::new(&mut *store.open(self), u64::MAX),
-        )
+        )?;
+        stream_extension::apply(self.extension.as_deref(), &mut value)?;
+        Ok(value)
     }
 }
 
@@ -97,7 +102,7 @@ pub(super) fn elements(value: &ValueRef<'_>) -> usize {
 
 /// A value as a sequence of parts, each a value of the same type. One that is in memory is its only part.
 pub struct Content<'a> {
-    /// The last part. A stream's has its marks and groups.
+    /// The last part. A stream's has its marks, groups and producers.
     pub last: ValueRef<'a>,
     pub(super) stored: Option<(Store<'a>, &'a Place)>,
 }

@@ -13,8 +13,9 @@ use crate::rdb::content::{Content, Place, Store, elements};
 use crate::rdb::module::fields::skip_fields;
 use crate::rdb::payload::{FUNCTIONS, VERSION, is_known, put_library};
 use crate::rdb::source::{
-    Source, put_length, put_string, read_array, read_length, read_string, short_string,
+    REMARK, Source, put_length, put_string, read_array, read_length, read_string, short_string,
 };
+use crate::rdb::stream_extension;
 use crate::rdb::template::Templates;
 use crate::rdb::unfit::Unfit;
 use crate::rdb::value::{REDIS_8_10, VALKEY, kind, put_value, put_value_slice, read_value};
@@ -32,7 +33,6 @@ const SLOT_SIZES: u8 = 244;
 const MODULE: u8 = 247;
 const IDLE: u8 = 248;
 const FREQUENCY: u8 = 249;
-pub(super) const REMARK: u8 = 250;
 const SIZES: u8 = 251;
 const DEADLINE: u8 = 252;
 const DEADLINE_SECONDS: u8 = 253;
@@ -180,6 +180,7 @@ impl<R: Read> Reader<R> {
     /// The next thing in it; none: it has ended, and is whole.
     pub fn item(&mut self) -> Result<Option<Item>, Unfit> {
         let (mut deadline, mut past) = (None, Past::default());
+        let mut extension = None;
         loop {
             let from = &mut Source::new(&mut self.from, u64::MAX);
             let [kind] = read_array(from)?;
@@ -196,6 +197,7 @@ impl<R: Read> Reader<R> {
                 REMARK => match (read_string(from)?, read_string(from)?) {
                     (name, _) if name == RELEASE.as_bytes() => self.is_before_format_6 = true,
                     (name, _) if name == FORMAT.as_bytes() => self.is_before_format_6 = false,
+                    (name, value) if name == stream_extension::NAME => extension = Some(value),
                     _ => {}
                 },
                 FUNCTIONS => return Ok(Some(Item::Functions(read_string(from)?))),
@@ -225,7 +227,7 @@ impl<R: Read> Reader<R> {
                 END => return self.end(),
                 kind => {
                     let name = read_string(from)?;
-                    let (value, place) = self.value(kind).map_err(|Unfit(why)| {
+                    let (value, place) = self.value(kind, extension).map_err(|Unfit(why)| {
                         Unfit::new(format!("the key {}: {why}", name.escape_ascii()))
                     })?;
                     let database = self.database;
@@ -235,21 +237,29 @@ impl<R: Read> Reader<R> {
         }
     }
 
-    fn value(&mut self, kind: u8) -> Result<(Value, Option<Place>), Unfit> {
+    fn value(&mut self, kind: u8, extension: Option<Vec<u8>>) -> Result<(Value, Option<Place>), Unfit> {
         let (version, start, mut earlier) = (self.version, self.position(), 0);
         let templates = &self.templates;
         let count = &mut |part: Value| {
             earlier += elements(&part.as_ref());
             Ok(())
         };
-        let value = match self.skims {
+        let mut value = match self.skims {
             true => read_value(kind, version, templates, &mut Source::in_parts(&mut self.from, count))?,
             false => read_value(kind, version, templates, &mut Source::new(&mut self.from, u64::MAX))?,
         };
+        stream_extension::apply(extension.as_deref(), &mut value)?;
         let bytes = start..self.position();
         Ok((
             value,
-            (earlier > 0).then(|| Place { kind, version, templates: templates.clone(), bytes, earlier }),
+            (earlier > 0).then(|| Place {
+                kind,
+                version,
+                templates: templates.clone(),
+                bytes,
+                earlier,
+                extension,
+            }),
         ))
     }
 
@@ -279,6 +289,7 @@ pub const RECORDS: Form = Form {
 fn put_slice(record: &Record, first: usize, bytes: usize, out: &mut Vec<u8>) -> Option<usize> {
     let value = record.value();
     if first == 0 {
+        stream_extension::put(out, &value);
         put_key(out, record.key(), record.expires_at(), kind(&value));
     }
     put_value_slice(out, &value, first, bytes)
@@ -307,6 +318,7 @@ pub fn put_database(out: &mut Vec<u8>, number: u64, keys: u64, volatile: u64) {
 /// Appends a key of the database put before.
 pub fn put_record(record: &Record, out: &mut Vec<u8>) {
     let value = record.value();
+    stream_extension::put(out, &value);
     put_key(out, record.key(), record.expires_at(), kind(&value));
     put_value(out, &value);
 }

@@ -3,8 +3,7 @@
 use std::io::Read;
 
 use crate::import::ImportStatus;
-use crate::rdb::file::REMARK;
-use crate::rdb::source::{Source, put_string, read_array, read_string};
+use crate::rdb::source::{REMARK, Source, put_string, read_array, read_string};
 
 const NAME: &[u8] = b"slotcast-import";
 

@@ -22,6 +22,7 @@ pub mod payload;
 pub mod skimmed;
 mod source;
 mod stream;
+mod stream_extension;
 mod template;
 pub mod unfit;
 pub mod valkey;

@@ -3,12 +3,15 @@
 use crate::rdb::checksum::checksum;
 use crate::rdb::dialect::Dialect;
 use crate::rdb::source::{Source, put_length, put_string, put_zeros, read_array, read_string};
+use crate::rdb::stream::{EXTENDED_STREAM, put_stream};
+use crate::rdb::stream_extension;
 use crate::rdb::template::Templates;
 use crate::rdb::unfit::Unfit;
 use crate::rdb::value::{
     MODULE_VALUE, REDIS_8_8, REDIS_8_10, VALKEY, VALKEY_9_2, VALKEY_HASH, kind, put_valkey_fields, put_value,
     read_value,
 };
+use crate::types::stream::{EXTENDED_SINCE, Stream};
 use crate::types::value::{Value, ValueRef};
 
 /// The version that is written: Redis 7.0's, which all later ones read.
@@ -56,8 +59,16 @@ pub fn dump_in(dialect: Dialect, value: &ValueRef<'_>) -> Vec<u8> {
         put_valkey_fields(&mut out, hash);
         return sealed(out, VALKEY);
     }
+    if dialect == Dialect::Redis88
+        && let Some(stream) = value.of::<Stream>().filter(|stream| stream.is_extended())
+    {
+        let mut out = vec![EXTENDED_STREAM];
+        put_stream(&mut out, stream, EXTENDED_STREAM);
+        return sealed(out, REDIS_8_8);
+    }
     let mut out = vec![kind(value)];
     put_value(&mut out, value);
+    stream_extension::put(&mut out, value);
     sealed(out, VERSION)
 }
 
@@ -94,7 +105,7 @@ pub fn restore(payload: &[u8], rules: u16) -> Result<Value, Refused> {
     if rules < 6 && is_of_module(payload) {
         return Err(Refused::Unfit(Unfit::new("it is of a module's type")));
     }
-    read(value, version).map_err(Refused::Unfit)
+    read(value, version, rules).map_err(Refused::Unfit)
 }
 
 /// Whether Redis needs a module for this payload, as for a JSON document or a Bloom filter.
@@ -130,13 +141,15 @@ pub(super) fn opened(payload: &[u8], rules: u16) -> Result<(&[u8], u16), Refused
 }
 
 /// The value behind its type.
-fn read(mut from: &[u8], version: u16) -> Result<Value, Unfit> {
-    let from = &mut Source::new(&mut from, MAX_UNPACKED);
+fn read(mut rest: &[u8], version: u16, rules: u16) -> Result<Value, Unfit> {
+    let from = &mut Source::new(&mut rest, MAX_UNPACKED);
+    from.rules = rules;
     let [kind] = read_array(from)?;
-    match read_value(kind, version, &Templates::default(), from)? {
-        value if value.is_spent() => Err(Unfit::new("it is empty")),
-        value => Ok(value),
+    let mut value = read_value(kind, version, &Templates::default(), from)?;
+    if rules >= EXTENDED_SINCE {
+        stream_extension::apply(stream_extension::find(rest)?.as_deref(), &mut value)?;
     }
+    if value.is_spent() { Err(Unfit::new("it is empty")) } else { Ok(value) }
 }
 
 #[cfg(test)]
@@ -152,7 +165,6 @@ mod tests {
     use crate::types::list::{End, List};
     use crate::types::set::Set;
     use crate::types::sorted_set::SortedSet;
-    use crate::types::stream::Stream;
     use crate::types::value::Typed;
 
     fn parts(value: &Value) -> Vec<(Vec<u8>, Vec<u8>)> {

@@ -5,6 +5,7 @@ use slotcast_base::version::NEWEST;
 use crate::rdb::content::{Content, Place, Store, elements};
 use crate::rdb::payload::{Refused, opened};
 use crate::rdb::source::Source;
+use crate::rdb::stream_extension;
 use crate::rdb::template::Templates;
 use crate::rdb::unfit::Unfit;
 use crate::rdb::value::read_value;
@@ -28,11 +29,19 @@ impl<'a> Skimmed<'a> {
             earlier += elements(&part.as_ref());
             Ok(())
         };
-        let last = read_value(kind, version, &templates, &mut Source::in_parts(&mut rest, count))
+        let mut last = read_value(kind, version, &templates, &mut Source::in_parts(&mut rest, count))
             .map_err(Refused::Unfit)?;
+        let extension = stream_extension::find(rest).map_err(Refused::Unfit)?;
+        stream_extension::apply(extension.as_deref(), &mut last).map_err(Refused::Unfit)?;
         let bytes = 0..body.len() as u64;
-        let place =
-            (earlier > 0).then(|| Place { kind, version, templates: templates.into(), bytes, earlier });
+        let place = (earlier > 0).then(|| Place {
+            kind,
+            version,
+            templates: templates.into(),
+            bytes,
+            earlier,
+            extension,
+        });
         Ok(Self { last, body, place })
     }
 

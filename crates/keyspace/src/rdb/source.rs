@@ -2,12 +2,15 @@
 
 use std::io::Read;
 
+use slotcast_base::version::NEWEST;
 use slotcast_wire::number::{parse_i64, write_i64};
 
 use crate::rdb::lzf::{MAX_TOKEN, WINDOW, packed_zeros, unpack, unpack_into, unpack_more};
 use crate::rdb::unfit::Unfit;
 use crate::types::value::{Typed, Value};
 
+/// What an auxiliary field begins with; its name and its value follow as strings.
+pub const REMARK: u8 = 250;
 /// The longest string that a keyspace holds. A longer one is refused.
 const MAX_STRING: u64 = u32::MAX as u64 - 1;
 /// Room that is taken for a string before its bytes have come.
@@ -25,17 +28,19 @@ pub struct Source<'a> {
     room: u64,
     /// Takes all parts of a large value but the last. `None`: values are read whole.
     take_part: Option<TakePart<'a>>,
+    /// The [version](slotcast_base::version) whose reading of the bytes counts.
+    pub rules: u16,
 }
 
 impl<'a> Source<'a> {
     /// With so much room for what is packed.
     pub fn new(from: &'a mut dyn Read, room: u64) -> Self {
-        Self { from, room, take_part: None }
+        Self { from, room, take_part: None, rules: NEWEST }
     }
 
     /// One that hands over all parts of a large value but the last, which is returned as the value.
     pub fn in_parts(from: &'a mut dyn Read, take_part: TakePart<'a>) -> Self {
-        Self { from, room: u64::MAX, take_part: Some(take_part) }
+        Self { from, room: u64::MAX, take_part: Some(take_part), rules: NEWEST }
     }
 
     /// Hands the elements so far over, if they make a part.

@@ -12,9 +12,15 @@ use crate::rdb::listpack::{Element, Listpack, read_listpack};
 use crate::rdb::source::{Source, put_length, put_string, read_array, read_length, read_string};
 use crate::rdb::unfit::Unfit;
 use crate::types::collection::Collection;
-use crate::types::consumer_group::Group;
-use crate::types::stream::{Marks, Stream};
+use crate::types::consumer_group::{Group, PLACEHOLDER};
+use crate::types::producers::{Message, Producers, Retention};
+use crate::types::stream::{EXTENDED_SINCE, Marks, Stream};
 use crate::types::stream_block::Entry;
+
+/// The type that Redis 7.0 writes.
+pub const PLAIN_STREAM: u8 = 19;
+/// The type that Redis 8.8 writes, with producers and nacked entries.
+pub const EXTENDED_STREAM: u8 = 27;
 
 /// Marks an entry that has been removed.
 const DELETED: i64 = 1;
@@ -56,14 +62,20 @@ pub fn read_stream(kind: u8, from: &mut Source<'_>) -> Result<Stream, Unfit> {
             return Err(Unfit::DAMAGED);
         }
     }
-    if kind >= 26 {
+    if kind >= 26 && from.rules < EXTENDED_SINCE {
         skip_producers(from)?;
+    } else if kind >= 26 {
+        let producers = read_producers(from)?;
+        // Redis writes them for every stream, used or not.
+        if producers.stored() > 0 || producers.added > 0 || producers.retention() != Retention::default() {
+            stream.set_producers(producers);
+        }
     }
     Ok(stream)
 }
 
 /// An id as it stands in 16 bytes.
-fn id(bytes: [u8; 16]) -> StreamId {
+pub fn id(bytes: [u8; 16]) -> StreamId {
     let id = u128::from_be_bytes(bytes);
     StreamId { ms: (id >> 64) as u64, seq: id as u64 }
 }
@@ -153,19 +165,58 @@ fn read_group(kind: u8, stream: Option<&Stream>, from: &mut Source<'_>) -> Resul
             group.assign(id, &name, delivered, times);
         }
     }
-    if kind >= 27 {
-        // Given back by XNACK, for anybody to claim. Here all have an owner: the empty name, which Redis shows for them.
+    if kind >= EXTENDED_STREAM {
         for _ in 0..read_length(from)? {
             let id = id(read_array(from)?);
             let (delivered, times) = pending.remove(&id).ok_or(Unfit::DAMAGED)?;
-            group.join(b"", delivered);
-            group.assign(id, b"", delivered, times);
+            if from.rules >= EXTENDED_SINCE {
+                group.nack(id, times);
+            } else {
+                group.join(PLACEHOLDER, delivered);
+                group.assign(id, PLACEHOLDER, delivered, times);
+            }
         }
     }
     Ok(group)
 }
 
-/// What Redis 8.6 remembers of producers, to take nothing in twice.
+/// The retention, each producer's iids, and two counters.
+pub fn read_producers(from: &mut Source<'_>) -> Result<Producers, Unfit> {
+    let retention = Retention::new(read_length(from)?, read_length(from)?).ok_or(Unfit::DAMAGED)?;
+    let mut producers = Producers::new(retention);
+    for _ in 0..read_length(from)? {
+        let producer = read_string(from)?;
+        for _ in 0..read_length(from)? {
+            producers.insert(Message {
+                producer: &producer,
+                iid: &read_string(from)?,
+                entry: read_id(from)?,
+            });
+        }
+    }
+    producers.added = read_length(from)?;
+    producers.duplicates = read_length(from)?;
+    Ok(producers)
+}
+
+/// Appends what [`read_producers`] reads.
+pub fn put_producers(out: &mut Vec<u8>, producers: &Producers) {
+    put_length(out, producers.retention().duration);
+    put_length(out, producers.retention().size);
+    put_length(out, producers.iter().count() as u64);
+    for (name, producer) in producers.iter() {
+        put_string(out, name);
+        put_length(out, producer.iids().count() as u64);
+        for (iid, entry) in producer.iids() {
+            put_string(out, iid);
+            put_id(out, entry);
+        }
+    }
+    put_length(out, producers.added);
+    put_length(out, producers.duplicates);
+}
+
+/// A RESTORE in a log entry before version 7 neither checks nor keeps the producers.
 fn skip_producers(from: &mut Source<'_>) -> Result<(), Unfit> {
     let _ = (read_length(from)?, read_length(from)?);
     for _ in 0..read_length(from)? {
@@ -189,8 +240,8 @@ fn put_raw_id(out: &mut Vec<u8>, id: StreamId) {
     out.extend_from_slice(&id.seq.to_be_bytes());
 }
 
-/// Appends a stream as Redis 7.0 writes it (type 19).
-pub fn put_stream(out: &mut Vec<u8>, stream: &Stream) {
+/// Appends a stream as a [`PLAIN_STREAM`] or an [`EXTENDED_STREAM`].
+pub fn put_stream(out: &mut Vec<u8>, stream: &Stream, kind: u8) {
     let mut nodes = Vec::new();
     let mut entries = stream.range(StreamId::MIN, StreamId::MAX).peekable();
     let mut count = 0;
@@ -201,7 +252,10 @@ pub fn put_stream(out: &mut Vec<u8>, stream: &Stream) {
     }
     put_length(out, count);
     out.append(&mut nodes);
-    put_marks_and_groups(out, stream);
+    put_marks_and_groups(out, stream, kind);
+    if kind == EXTENDED_STREAM {
+        put_producers(out, stream.producers().unwrap_or(&Producers::default()));
+    }
 }
 
 /// Appends a stream from a block on, until `out` has `until` bytes; with which block to go on, if with any.
@@ -219,11 +273,11 @@ pub fn put_stream_slice(out: &mut Vec<u8>, stream: &Stream, first: usize, until:
             return Some(next);
         }
     }
-    put_marks_and_groups(out, stream);
+    put_marks_and_groups(out, stream, PLAIN_STREAM);
     None
 }
 
-fn put_marks_and_groups(out: &mut Vec<u8>, stream: &Stream) {
+fn put_marks_and_groups(out: &mut Vec<u8>, stream: &Stream, kind: u8) {
     let Marks { last, added, deleted } = stream.marks();
     put_length(out, stream.len() as u64);
     put_id(out, last);
@@ -231,7 +285,14 @@ fn put_marks_and_groups(out: &mut Vec<u8>, stream: &Stream) {
     put_id(out, deleted);
     put_length(out, added);
     put_length(out, stream.groups().len() as u64);
-    stream.groups().for_each(|(name, group)| put_group(out, name, group));
+    for (name, group) in stream.groups() {
+        if kind == EXTENDED_STREAM {
+            put_group(out, name, group, kind);
+            put_nacked(out, group);
+        } else {
+            put_group(out, name, &group.with_placeholder(), kind);
+        }
+    }
 }
 
 fn put_raw_id_string(out: &mut Vec<u8>, id: StreamId) {
@@ -279,7 +340,7 @@ fn node(body: Vec<Entry<'_>>) -> Vec<u8> {
     listpack.finish()
 }
 
-fn put_group(out: &mut Vec<u8>, name: &[u8], group: &Group) {
+fn put_group(out: &mut Vec<u8>, name: &[u8], group: &Group, kind: u8) {
     put_string(out, name);
     put_id(out, group.last);
     put_length(out, group.read.unwrap_or(UNKNOWN));
@@ -293,7 +354,18 @@ fn put_group(out: &mut Vec<u8>, name: &[u8], group: &Group) {
     for (name, consumer) in group.consumers() {
         put_string(out, name);
         out.extend_from_slice(&consumer.seen.to_le_bytes());
+        if kind == EXTENDED_STREAM {
+            out.extend_from_slice(&consumer.active_at().unwrap_or(UNKNOWN).to_le_bytes());
+        }
         put_length(out, consumer.len() as u64);
         consumer.pending(StreamId::MIN).for_each(|id| put_raw_id(out, id));
+    }
+}
+
+/// Appends the ids of a group's nacked entries, in their order.
+pub fn put_nacked(out: &mut Vec<u8>, group: &Group) {
+    put_length(out, group.nacked_len() as u64);
+    for (id, _) in group.nacked() {
+        put_raw_id(out, id);
     }
 }

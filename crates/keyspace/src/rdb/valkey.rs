@@ -7,6 +7,7 @@ use crate::rdb::checksum::Summed;
 use crate::rdb::file::{Item, Key, LAST, Reader, put_database, put_key};
 use crate::rdb::payload::put_library;
 use crate::rdb::source::put_length;
+use crate::rdb::stream_extension;
 use crate::rdb::value::{VALKEY, VALKEY_HASH, kind, put_valkey_fields, put_value};
 use crate::types::value::{Value, ValueRef};
 
@@ -46,6 +47,7 @@ fn rewrite_key(key: &Key, file: &File, to: &mut impl Write) -> io::Result<()> {
         put_key(out, &key.name, key.deadline, kind(&value.as_ref()));
         put_value(out, &value.as_ref());
     };
+    put(to, |out| stream_extension::put(out, &key.value.as_ref()))?;
     match (&key.value, &key.place) {
         (Value::Hash(_), _) if old_kind > LAST_SHARED_KIND => {
             let content = key.content(file);

@@ -11,7 +11,7 @@ use crate::rdb::module::read_module_value;
 use crate::rdb::source::{
     Source, put_length, put_string, read_array, read_bytes, read_length, read_string, read_string_value,
 };
-use crate::rdb::stream::{put_stream, put_stream_slice, read_stream};
+use crate::rdb::stream::{PLAIN_STREAM, put_stream, put_stream_slice, read_stream};
 use crate::rdb::template::Templates;
 use crate::rdb::unfit::Unfit;
 use crate::types::collection::Collection;
@@ -215,7 +215,7 @@ pub fn kind(value: &ValueRef<'_>) -> u8 {
         Value::Hash(_) if value.is_dated() => 24,
         Value::Hash(_) => 4,
         Value::SortedSet(_) => 5,
-        Value::Stream(_) => 19,
+        Value::Stream(_) => PLAIN_STREAM,
         Value::Document(_) | Value::Filter(_) => MODULE_VALUE,
     }
 }
@@ -232,7 +232,7 @@ pub fn put_value(out: &mut Vec<u8>, value: &ValueRef<'_>) {
         Value::Set(set) => put_set(out, set),
         Value::Hash(hash) => put_hash(out, hash),
         Value::SortedSet(set) => put_sorted_set(out, set),
-        Value::Stream(stream) => put_stream(out, stream),
+        Value::Stream(stream) => put_stream(out, stream, PLAIN_STREAM),
         Value::Document(document) => _ = put_document_slice(out, document, 0, usize::MAX),
         Value::Filter(filter) => _ = put_filter_slice(out, filter, 0, usize::MAX),
     }

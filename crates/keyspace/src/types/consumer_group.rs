@@ -9,6 +9,9 @@ use slotcast_base::time::Millis;
 
 use crate::containers::paged::Paged;
 
+/// The owner that replies name for a nacked entry, and the consumer that holds it on a server without XNACK.
+pub const PLACEHOLDER: &[u8] = b"";
+
 /// See the module's documentation.
 #[derive(Clone, Debug, Default)]
 pub struct Group {
@@ -17,6 +20,11 @@ pub struct Group {
     /// How many were handed out; none: that can't be told.
     pub read: Option<u64>,
     pending: Paged<StreamId, Pending>,
+    /// The pending entries that have an owner, by their last delivery.
+    by_delivery: Paged<(Millis, StreamId), ()>,
+    /// The others, in the order in which XNACK gave them back. Only that order is replicated, not the ranks.
+    nacked: Paged<u64, StreamId>,
+    ranks: Paged<StreamId, u64>,
     consumers: Paged<Arc<[u8]>, Consumer>,
     names: usize,
 }
@@ -24,12 +32,24 @@ pub struct Group {
 /// An entry that was handed out and not acknowledged.
 #[derive(Clone, Debug)]
 pub struct Pending {
-    /// To whom.
-    pub owner: Arc<[u8]>,
-    /// When, the last time.
+    /// To whom. `None`: it is *nacked*, given back for anybody to claim.
+    pub owner: Option<Arc<[u8]>>,
+    /// When, the last time; 0 if it is nacked.
     pub delivered: Millis,
     /// How often.
     pub times: u64,
+}
+
+impl Pending {
+    /// Its owner as replies name it.
+    pub fn owner_name(&self) -> &[u8] {
+        self.owner.as_deref().unwrap_or(PLACEHOLDER)
+    }
+
+    /// Whether it passes a least idle time, as a nacked entry always does.
+    pub fn has_idled(&self, least: Millis, now: Millis) -> bool {
+        self.owner.is_none() || now.saturating_sub(self.delivered) >= least
+    }
 }
 
 /// One of a group's consumers.
@@ -54,8 +74,9 @@ pub enum Activity {
     At(Millis),
 }
 
-/// What a pending entry costs in both maps, and a consumer.
-const PENDING_COST: usize = size_of::<(StreamId, Pending)>() + size_of::<StreamId>() + 16;
+/// What a pending entry costs in its three maps, and a consumer.
+const PENDING_COST: usize =
+    size_of::<(StreamId, Pending)>() + size_of::<StreamId>() + size_of::<(Millis, StreamId)>() + 16;
 const CONSUMER_COST: usize = size_of::<(Arc<[u8]>, Consumer)>() + 24;
 
 impl Consumer {
@@ -92,7 +113,12 @@ impl Group {
 
     /// Moves the times of deliveries and consumers, so that their idle times stay.
     pub(crate) fn shift_times(&mut self, shifted: &dyn Fn(Millis) -> Millis) {
-        self.pending.values_mut().for_each(|pending| pending.delivered = shifted(pending.delivered));
+        for pending in self.pending.values_mut().filter(|pending| pending.owner.is_some()) {
+            pending.delivered = shifted(pending.delivered);
+        }
+        for ((delivered, id), ()) in std::mem::take(&mut self.by_delivery).iter() {
+            self.by_delivery.insert((shifted(*delivered), *id), ());
+        }
         for consumer in self.consumers.values_mut() {
             consumer.seen = shifted(consumer.seen);
             if let Activity::At(at) = &mut consumer.active {
@@ -149,7 +175,9 @@ impl Group {
     pub fn leave(&mut self, name: &[u8]) -> Option<usize> {
         let consumer = self.consumers.remove(name)?;
         self.names -= name.len();
-        consumer.pending.iter().for_each(|(id, ())| drop(self.pending.remove(id)));
+        for (id, ()) in consumer.pending.iter() {
+            self.release(*id);
+        }
         Some(consumer.len())
     }
 
@@ -192,13 +220,55 @@ impl Group {
         self.release(id);
         let Some((owner, consumer)) = self.consumers.find_mut(to) else { return };
         consumer.pending.insert(id, ());
-        self.pending.insert(id, Pending { owner: owner.clone(), delivered, times });
+        self.pending.insert(id, Pending { owner: Some(owner.clone()), delivered, times });
+        self.by_delivery.insert((delivered, id), ());
+    }
+
+    /// Makes an entry pending with nobody, behind those that are nacked already.
+    pub fn nack(&mut self, id: StreamId, times: u64) {
+        self.release(id);
+        let rank = self.nacked.iter().next_back().map_or(0, |(last, _)| last + 1);
+        self.nacked.insert(rank, id);
+        self.ranks.insert(id, rank);
+        self.pending.insert(id, Pending { owner: None, delivered: 0, times });
+    }
+
+    /// How many entries are nacked.
+    pub fn nacked_len(&self) -> usize {
+        self.nacked.len()
+    }
+
+    /// The nacked entries in their order.
+    pub fn nacked(&self) -> impl Iterator<Item = (StreamId, &Pending)> {
+        self.nacked.iter().filter_map(|(_, id)| Some((*id, self.pending_at(*id)?)))
+    }
+
+    /// The pending entries with their last deliveries: the nacked ones, then the others from the longest idle on.
+    pub fn by_idleness(&self) -> impl Iterator<Item = (Millis, StreamId)> {
+        let nacked = self.nacked.iter().map(|(_, id)| (0, *id));
+        nacked.chain(self.by_delivery.iter().map(|(delivery, ())| *delivery))
+    }
+
+    /// The group as a server without XNACK can hold it, with its nacked entries given to [`PLACEHOLDER`].
+    pub fn with_placeholder(&self) -> Self {
+        let mut group = self.clone();
+        if self.nacked_len() > 0 && self.consumer(PLACEHOLDER).is_none() {
+            group.join(PLACEHOLDER, 0);
+        }
+        for (id, pending) in self.nacked() {
+            group.assign(id, PLACEHOLDER, 0, pending.times);
+        }
+        group
     }
 
     /// An entry is acknowledged, or gone; whether it was pending.
     pub fn release(&mut self, id: StreamId) -> bool {
         let Some(pending) = self.pending.remove(&id) else { return false };
-        if let Some((_, consumer)) = self.consumers.find_mut(&*pending.owner) {
+        self.by_delivery.remove(&(pending.delivered, id));
+        if let Some(rank) = self.ranks.remove(&id) {
+            self.nacked.remove(&rank);
+        }
+        if let Some((_, consumer)) = pending.owner.and_then(|owner| self.consumers.find_mut(&owner)) {
             consumer.pending.remove(&id);
         }
         true

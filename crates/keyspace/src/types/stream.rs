@@ -5,12 +5,11 @@
 //!
 //! A stream stays when its last entry goes, as its last id and its groups do.
 
-use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-use slotcast_base::codec::{Malformed, put_short, put_short_bytes, read_short, read_short_bytes, take};
+use slotcast_base::codec::Malformed;
 use slotcast_base::id::StreamId;
 use slotcast_base::time::Millis;
 
@@ -18,8 +17,13 @@ use crate::containers::allocation::{granted, relocate_arc};
 use crate::containers::paged::Paged;
 use crate::memory::loose::{IsLoose, relocate_box};
 use crate::types::collection::Collection;
-use crate::types::consumer_group::{Activity, Group};
+use crate::types::consumer_group::Group;
+use crate::types::producers::{Producers, Retention};
 use crate::types::stream_block::{Block, Entry};
+use crate::types::stream_parts::{self, Part, PartWriter};
+
+/// The [version](slotcast_base::version) that has added idempotent producers, XNACK and `XREADGROUP … CLAIM`.
+pub const EXTENDED_SINCE: u16 = 7;
 
 /// See the module's documentation. One pointer: most values are no streams.
 #[derive(Clone, Debug, Default)]
@@ -30,6 +34,8 @@ struct State {
     /// In pages, because a leader copies a stream for the scripts that write to it.
     blocks: Paged<StreamId, Arc<Block>>,
     groups: BTreeMap<Box<[u8]>, Group>,
+    /// `None` until the first iid or XCFGSET.
+    producers: Option<Box<Producers>>,
     len: usize,
     memory: usize,
     marks: Marks,
@@ -273,6 +279,41 @@ impl Stream {
         self.0.len > 0 && deleted != StreamId::MIN && id <= deleted
     }
 
+    /// Its idempotent producers, if it has ever had one or was configured for them.
+    pub fn producers(&self) -> Option<&Producers> {
+        self.0.producers.as_deref()
+    }
+
+    /// The same, to change them. They begin with this retention.
+    pub fn producers_mut(&mut self, retention: Retention) -> &mut Producers {
+        self.0.producers.get_or_insert_with(|| Box::new(Producers::new(retention)))
+    }
+
+    /// Replaces them.
+    pub fn set_producers(&mut self, producers: Producers) {
+        self.0.producers = Some(Box::new(producers));
+    }
+
+    /// See [`Producers::free_expired`].
+    pub fn free_expired_iids(&mut self, now: Millis) {
+        if let Some(producers) = &mut self.0.producers {
+            producers.free_expired(now);
+        }
+    }
+
+    /// Whether it has state that Redis 7 lacks: producers, or nacked entries.
+    pub fn is_extended(&self) -> bool {
+        self.0.producers.is_some() || self.0.groups.values().any(|group| group.nacked_len() > 0)
+    }
+
+    /// What `XREADGROUP … CLAIM` takes of a group, in its order: the pending entries that still exist, with their last deliveries.
+    pub fn claimable<'a>(&'a self, group: &'a Group) -> impl Iterator<Item = (Millis, Entry<'a>)> {
+        // Trimming can leave many entries pending, and those need no search.
+        let first = self.first().map_or(StreamId::MAX, |entry| entry.id);
+        let untrimmed = group.by_idleness().filter(move |(_, id)| *id >= first);
+        untrimmed.filter_map(|(delivered, id)| Some((delivered, self.range(id, id).next()?)))
+    }
+
     /// Its groups, by name.
     pub fn groups(&self) -> impl ExactSizeIterator<Item = (&[u8], &Group)> {
         self.0.groups.iter().map(|(name, group)| (&**name, group))
@@ -310,21 +351,6 @@ impl Stream {
     }
 }
 
-// What a part of a snapshot begins with.
-const MARKS: u8 = 0;
-const ENTRY: u8 = 1;
-const GROUP: u8 = 2;
-const CONSUMER: u8 = 3;
-const PENDING: u8 = 4;
-
-fn put_ids<const N: usize>(out: &mut Vec<u8>, ids: [StreamId; N]) {
-    ids.iter().flat_map(|id| [id.ms, id.seq]).for_each(|n| put_short(out, n));
-}
-
-fn read_id(from: &mut &[u8]) -> Result<StreamId, Malformed> {
-    Ok(StreamId { ms: read_short(from)?, seq: read_short(from)? })
-}
-
 impl Collection for Stream {
     /// Ids stay: they never go back.
     fn shift_times(&mut self, shifted: &dyn Fn(Millis) -> Millis) {
@@ -348,81 +374,34 @@ impl Collection for Stream {
     }
 
     fn memory(&self) -> usize {
-        granted(size_of::<State>()) + self.0.memory
+        granted(size_of::<State>()) + self.0.memory + self.producers().map_or(0, Producers::memory)
     }
 
     fn parts(&self) -> usize {
-        1 + self.0.len + self.0.groups.values().map(Group::parts).sum::<usize>()
+        let producers = self.producers().map_or(0, |producers| 1 + producers.stored());
+        1 + self.0.len + self.0.groups.values().map(Group::parts).sum::<usize>() + producers
     }
 
-    /// The parts of groups are found only by counting from the first, so they are one slice.
+    /// The parts of groups and producers are found only by counting from the first, so they are one slice.
     fn slice_end(&self, wished: usize) -> usize {
         if wished <= self.0.len { wished } else { self.parts() }
     }
 
     fn write(&self, parts: Range<usize>, put: &mut dyn FnMut(&[u8], &[u8])) {
-        let at = Cell::new(0);
-        let mut part = |write: &dyn Fn(&mut Vec<u8>, &mut Vec<u8>)| {
-            if parts.contains(&at.get()) {
-                let (mut one, mut other) = (Vec::new(), Vec::new());
-                write(&mut one, &mut other);
-                put(&one, &other);
-            }
-            at.set(at.get() + 1);
-        };
-        part(&|one, _| {
-            let Marks { last, added, deleted } = self.0.marks;
-            one.push(MARKS);
-            put_ids(one, [last, deleted]);
-            put_short(one, added);
-        });
-        let mut blocks = self.0.blocks.iter().peekable();
-        while let Some((_, block)) = blocks.next_if(|(_, block)| at.get() + block.len() <= parts.start) {
-            at.set(at.get() + block.len());
-        }
-        for (_, entry) in blocks.flat_map(|(first, block)| block.entries(*first)) {
-            if at.get() >= parts.end {
+        let out = &mut PartWriter::new(parts, put);
+        let Marks { last, added, deleted } = self.0.marks;
+        out.write(1, [Part::Marks { last, added, deleted }]);
+        for (first, block) in self.0.blocks.iter() {
+            if out.is_done() {
                 return;
             }
-            part(&|one, other| {
-                one.push(ENTRY);
-                put_ids(one, [entry.id]);
-                for (name, value) in entry.fields() {
-                    put_short_bytes(other, name);
-                    put_short_bytes(other, &value);
-                }
-            });
+            out.write_entries(block, *first);
         }
         for (name, group) in self.groups() {
-            part(&|one, other| {
-                one.push(GROUP);
-                put_ids(one, [group.last]);
-                put_short(one, group.read.map_or(0, |read| read + 1));
-                other.extend_from_slice(name);
-            });
-            for (consumer, state) in group.consumers() {
-                part(&|one, other| {
-                    one.push(CONSUMER);
-                    put_short_bytes(one, name);
-                    put_short(one, state.seen);
-                    // Only entries of version 5 record it.
-                    match state.active {
-                        Activity::Unknown => {}
-                        Activity::Never => put_short(one, 0),
-                        Activity::At(at) => put_short(one, at + 1),
-                    }
-                    other.extend_from_slice(consumer);
-                });
-            }
-            for (id, pending) in group.pending(StreamId::MIN, StreamId::MAX) {
-                part(&|one, other| {
-                    one.push(PENDING);
-                    put_short_bytes(one, name);
-                    put_ids(one, [id]);
-                    [pending.delivered, pending.times].iter().for_each(|n| put_short(one, *n));
-                    other.extend_from_slice(&pending.owner);
-                });
-            }
+            out.write(group.parts(), stream_parts::of_group(name, group));
+        }
+        if let Some(producers) = self.producers() {
+            out.write(1 + producers.stored(), stream_parts::of_producers(producers));
         }
     }
 
@@ -437,43 +416,38 @@ impl Collection for Stream {
     }
 
     fn restore(&mut self, one: &[u8], other: &[u8]) -> Result<(), Malformed> {
-        let mut from = one;
-        match take(&mut from)? {
-            [MARKS] => {
-                let (last, deleted) = (read_id(&mut from)?, read_id(&mut from)?);
-                self.0.marks = Marks { last, deleted, added: read_short(&mut from)? };
-            }
-            [ENTRY] => {
-                let (id, marks) = (read_id(&mut from)?, self.0.marks);
+        match Part::decode(one, other)? {
+            Part::Marks { last, added, deleted } => self.0.marks = Marks { last, added, deleted },
+            Part::Entry { id, fields } => {
                 if self.last().is_some_and(|last| last.id >= id) {
                     return Err(Malformed);
                 }
-                let (mut rest, mut fields) = (other, Vec::new());
-                while !rest.is_empty() {
-                    fields.push((read_short_bytes(&mut rest)?, read_short_bytes(&mut rest)?));
-                }
-                self.append(id, fields.into_iter());
+                let marks = self.0.marks;
+                self.append(id, stream_parts::decode_fields(fields)?.into_iter());
                 self.0.marks = marks;
             }
-            [GROUP] => {
-                let (last, read) = (read_id(&mut from)?, read_short(&mut from)?.checked_sub(1));
-                self.add_group(other, Group::new(last, read));
+            Part::Group { name, last, read } => {
+                self.add_group(name, Group::new(last, read));
             }
-            [CONSUMER] => {
-                let (name, seen) = (read_short_bytes(&mut from)?, read_short(&mut from)?);
-                let active = match from {
-                    [] => Activity::Unknown,
-                    _ => read_short(&mut from)?.checked_sub(1).map_or(Activity::Never, Activity::At),
+            Part::Consumer { group, name, seen, active } => {
+                let join = |group: &mut Group| {
+                    group.join(name, seen);
+                    group.set_active(name, active);
                 };
-                let join = |group: &mut Group| (group.join(other, seen), group.set_active(other, active));
-                self.edit_group(name, join).ok_or(Malformed)?;
+                self.edit_group(group, join).ok_or(Malformed)?;
             }
-            [PENDING] => {
-                let (name, id) = (read_short_bytes(&mut from)?, read_id(&mut from)?);
-                let (delivered, times) = (read_short(&mut from)?, read_short(&mut from)?);
-                self.edit_group(name, |group| group.assign(id, other, delivered, times)).ok_or(Malformed)?;
+            Part::Pending { group, id, owner, delivered, times } => {
+                self.edit_group(group, |group| group.assign(id, owner, delivered, times)).ok_or(Malformed)?;
             }
-            _ => return Err(Malformed),
+            Part::Nacked { group, id, times } => {
+                self.edit_group(group, |group| group.nack(id, times)).ok_or(Malformed)?;
+            }
+            Part::Producers { retention, added, duplicates } => {
+                let producers = self.producers_mut(retention);
+                producers.added = added;
+                producers.duplicates = duplicates;
+            }
+            Part::Message(message) => self.0.producers.as_mut().ok_or(Malformed)?.insert(message),
         }
         Ok(())
     }
@@ -482,6 +456,8 @@ impl Collection for Stream {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::types::consumer_group::Activity;
+    use crate::types::producers::Message;
 
     fn id(ms: u64) -> StreamId {
         StreamId { ms, seq: ms % 3 }
@@ -549,10 +525,17 @@ mod tests {
         stream.edit_group(b"g", |group| {
             group.join(b"c", 7);
             group.assign(id(2), b"c", 8, 3);
+            group.nack(id(5), 1);
+            group.nack(id(3), 0);
             for (name, active) in [(b"d", Activity::Never), (b"e", Activity::At(0))] {
                 group.join(name, 9);
                 group.set_active(name, active);
             }
+        });
+        stream.producers_mut(Retention { duration: 5, size: 2 }).record(Message {
+            producer: b"p",
+            iid: b"i",
+            entry: id(4),
         });
         let (again, mut parts) = (restored(&stream), 0);
         let bytes = |stream: &Stream| {
@@ -566,6 +549,8 @@ mod tests {
         }
         assert_eq!((parts, again.marks()), (stream.parts(), stream.marks()));
         assert_eq!(again.group(b"g").unwrap().pending_at(id(2)).unwrap().times, 3);
+        assert!(again.group(b"g").unwrap().by_idleness().eq([(0, id(5)), (0, id(3)), (8, id(2))]));
+        assert_eq!(again.producers().unwrap().find(b"p", b"i", 0), Some(id(4)));
         let active = again.group(b"g").unwrap().consumers().map(|(_, consumer)| consumer.active);
         assert!(active.eq([Activity::Unknown, Activity::Never, Activity::At(0)]));
     }

@@ -12,7 +12,7 @@ const NAMES: &[&str] = &[
     "cluster|saveconfig", "cluster|syncslots",
     "hotkeys", "hotkeys|get", "hotkeys|help", "hotkeys|reset", "hotkeys|start", "hotkeys|stop",
     "memory|malloc-stats", "module|load", "module|loadex", "module|unload", "script|debug", "pfdebug", "pfselftest",
-    "stralgo", "post", "host:", "xcfgset", "xidmprecord", "xnack",
+    "stralgo", "post", "host:",
     "arcount", "ardel", "ardelrange", "arget", "argetrange", "argrep", "arinfo", "arinsert", "arlastitems", "arlen", "armget", "armset",
     "arnext", "arop", "arring", "arscan", "arseek", "arset",
     "vadd", "vcard", "vdim", "vemb", "vgetattr", "vinfo", "vismember", "vlinks", "vrandmember", "vrange", "vrem", "vsetattr", "vsim",

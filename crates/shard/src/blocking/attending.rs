@@ -15,6 +15,7 @@ use slotcast_event_loop::class::Class;
 use slotcast_event_loop::spawn;
 use slotcast_keyspace::effect::Effect;
 use slotcast_keyspace::locked::Needs;
+use slotcast_keyspace::parking::{Priority, QueueHead, is_contended};
 use slotcast_wire::args::OwnedArgs;
 use slotcast_wire::reply::{Proto, Reply};
 use tokio::sync::oneshot;
@@ -22,6 +23,7 @@ use tokio::time::sleep;
 
 use crate::Shard;
 use crate::asker::{Asker, Held, Occasion, PieceReply};
+use crate::blocking::alarm;
 use crate::blocking::waiters::Waiter;
 use crate::log::mailbox::ReturnAddress;
 use crate::log::piece::{Piece, PieceStep};
@@ -44,8 +46,23 @@ impl Shard {
         self.waiters.enter(waiter);
         waiter.awaited.keys.iter().for_each(|key| self.waiters.look(&locked, key));
         drop(locked);
+        if let Some(due) = &waiter.alarm {
+            spawn(Class::Client, alarm::run(self.clone(), Arc::downgrade(waiter), due.subscribe()));
+        }
         self.attend();
         Ok(())
+    }
+
+    /// Waits until no slow request holds a waiter's slots. The result is to be kept while they are locked.
+    pub async fn await_slots(&self, waiter: &Waiter) -> Option<QueueHead> {
+        let mut head = None;
+        while is_contended()
+            && let Err(taken) = self.probe(waiter.request(), Priority::of(head.as_ref()))
+        {
+            drop(head);
+            head = Some(Box::pin(taken.wait()).await);
+        }
+        head
     }
 
     /// Looks again whether there is something for a waiter, since the shard's leadership may have moved meanwhile.

@@ -1,5 +1,6 @@
 //! Blocked requests (BLPOP, XREAD and the like), and serving them in order of arrival.
 
+mod alarm;
 mod attending;
 pub mod remote;
 pub mod tickets;

@@ -4,7 +4,7 @@
 //! nodes' clients among its own. When the key gets elements, as many of its first waiters are *asked*: their requests are executed
 //! like anybody's, which in a cluster means through the log, ahead of what else waits there. They find an element or nothing, and
 //! never wait themselves; who finds nothing, since somebody was faster, keeps its place. Keys are looked at when somebody joins,
-//! when somebody has been answered, and whenever they change.
+//! when somebody has been answered, whenever they change, and when the alarm of a waiter that claims idle entries rings.
 //!
 //! Joining and changes happen under the locks of the keys' slots, so nobody joins unseen behind an element that has just
 //! come. It doesn't know connections: whoever waits leaves the queue by itself.
@@ -16,6 +16,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 
 use hashbrown::HashMap;
 use parking_lot::Mutex;
+use slotcast_base::time::Millis;
 use slotcast_command::blocking::awaited::Awaited;
 use slotcast_command::spec::Command;
 use slotcast_keyspace::effect::Effect;
@@ -23,7 +24,7 @@ use slotcast_keyspace::locked::Locked;
 use slotcast_tracking::filter::Filter;
 use slotcast_wire::args::{Args, OwnedArgs};
 use slotcast_wire::reply::Proto;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::asker::{Asker, PieceReply};
 use crate::blocking::turns::Turns;
@@ -33,6 +34,9 @@ const PLACES: usize = 4 << 10;
 
 /// About the bytes that a key takes of somebody who waits for it, without its name: its entry in the map, and its queues.
 const KEY_COST: usize = 200;
+
+/// How often a waiter with an entry to claim is looked at in any case; the log's clock can also jump.
+pub(super) const RECHECK_MS: Millis = 1000;
 
 /// Brings a waiter the answer to its request, each time it is asked.
 pub type Asks = mpsc::Receiver<oneshot::Receiver<PieceReply>>;
@@ -50,6 +54,8 @@ pub struct Waiter {
     /// Changed with the queues locked.
     is_asked: AtomicBool,
     owner: Owner,
+    /// Only for one that claims: when an entry will have been idle for long enough. Changed with a slot of its keys locked.
+    pub(super) alarm: Option<watch::Sender<Option<Millis>>>,
 }
 
 /// Who is told when a waiter is asked.
@@ -75,9 +81,19 @@ impl Waiter {
         proto: Proto,
     ) -> (Arc<Self>, Asks) {
         let (asks, answers) = mpsc::channel(1);
+        let alarm = awaited.claim.map(|_| watch::Sender::new(None));
         let (request, is_asked) = (OwnedArgs::from(args), AtomicBool::new(false));
         (
-            Arc::new(Self { command, request, asker, proto, awaited, is_asked, owner: Owner::Here(asks) }),
+            Arc::new(Self {
+                command,
+                request,
+                asker,
+                proto,
+                awaited,
+                is_asked,
+                owner: Owner::Here(asks),
+                alarm,
+            }),
             answers,
         )
     }
@@ -91,6 +107,7 @@ impl Waiter {
     ) -> Arc<Self> {
         let (request, is_asked, owner) =
             (OwnedArgs::from(args), AtomicBool::new(false), Owner::Remote(turns, ticket));
+        let alarm = awaited.claim.map(|_| watch::Sender::new(None));
         Arc::new(Self {
             command,
             request,
@@ -99,6 +116,7 @@ impl Waiter {
             awaited,
             is_asked,
             owner,
+            alarm,
         })
     }
 
@@ -131,8 +149,43 @@ impl Waiter {
 
     /// Whether there is something for it.
     pub fn finds(&self, locked: &Locked<'_>) -> bool {
-        self.awaited.keys.iter().any(|key| self.awaited.served_by(locked, key) > 0)
+        self.awaited.keys.iter().any(|key| self.awaited.finds(locked, key))
     }
+
+    pub(super) fn set_alarm(&self, due: Option<Millis>) {
+        if let Some(alarm) = &self.alarm {
+            alarm.send_replace(due);
+        }
+    }
+
+    /// Sets its alarm, unless that rings sooner.
+    fn advance_alarm(&self, due: Millis) {
+        if self.alarm.as_ref().is_some_and(|alarm| alarm.borrow().is_none_or(|set| due < set)) {
+            self.set_alarm(Some(due));
+        }
+    }
+}
+
+/// The first in a group's queue that can claim an entry now. Sets the alarms of those that can later.
+fn first_claimer<'q>(
+    queue: &'q VecDeque<Arc<Waiter>>,
+    locked: &Locked<'_>,
+    key: &[u8],
+) -> Option<&'q Arc<Waiter>> {
+    let mut claimers = queue.iter().filter_map(|waiter| Some((waiter, waiter.awaited.claim?))).peekable();
+    let idle_since = claimers.peek()?.0.awaited.idle_since(locked, key)?;
+    let mut first = None;
+    for (waiter, least) in claimers {
+        let due = idle_since.saturating_add(least);
+        if due > locked.now() {
+            waiter.advance_alarm(due);
+        } else {
+            // The first may go away without the entry, and then no change tells the others.
+            waiter.advance_alarm(locked.now() + RECHECK_MS);
+            first = first.or(Some(waiter));
+        }
+    }
+    first
 }
 
 /// By key, and by what competes there: who wants a list's elements doesn't stand in the way of others.
@@ -143,6 +196,8 @@ type Queues = HashMap<Box<[u8]>, Vec<VecDeque<Arc<Waiter>>>>;
 pub struct Waiters {
     /// Who waits, once for each key.
     count: AtomicUsize,
+    /// Those of them that claim. Without any, no queue is walked for them.
+    claimers: AtomicUsize,
     /// The keys.
     filter: Filter<PLACES>,
     hasher: foldhash::fast::RandomState,
@@ -178,6 +233,7 @@ impl Waiters {
             }
             self.filter.enter(self.hasher.hash_one(&**key));
             self.count.fetch_add(1, Relaxed);
+            self.claimers.fetch_add(waiter.alarm.is_some().into(), Relaxed);
         }
     }
 
@@ -198,6 +254,7 @@ impl Waiters {
             }
             self.filter.leave(self.hasher.hash_one(&**key));
             self.count.fetch_sub(1, Relaxed);
+            self.claimers.fetch_sub(waiter.alarm.is_some().into(), Relaxed);
         }
     }
 
@@ -240,7 +297,9 @@ impl Waiters {
                 queue.front().as_ref().map_or(0, served)
             };
             let first = queue.iter().take(count).filter(|waiter| count < usize::MAX || served(waiter) > 0);
-            for waiter in first {
+            let claimer =
+                if self.claimers.load(Relaxed) > 0 { first_claimer(queue, locked, key) } else { None };
+            for waiter in first.chain(claimer) {
                 match &waiter.owner {
                     // One that has not taken its last answer looks again when it does.
                     Owner::Here(asks) if asks.capacity() == 0 => {}

@@ -3,6 +3,7 @@
 //! Start from [`target::Target`], which is a URL with its login, and [`nodes::Nodes`], which finds the rest of a cluster from there.
 
 pub mod connection;
+pub mod dialect;
 pub mod failure;
 pub mod large;
 pub mod listing;

@@ -3,8 +3,10 @@
 use std::fmt;
 
 use redis_protocol::resp2::types::OwnedFrame;
+use slotcast_keyspace::rdb::dialect::Dialect;
 use slotcast_wire::args::OwnedArgs;
 
+use crate::client::dialect;
 use crate::client::failure::Failure;
 use crate::client::reply::{bytes, elements, printable, setting};
 use crate::client::server_error::{ErrorKind, ServerError};
@@ -171,13 +173,21 @@ impl Status {
 pub struct Importer {
     leaders: Leaders,
     shards: Shards,
+    dialect: Dialect,
 }
 
 impl Importer {
     /// `target` is any node's cluster, standalone or Sentinel port.
     pub fn connect(target: Target) -> Result<Self, ImportError> {
         let mut leaders = Leaders::find(target).map_err(ImportError::Unreachable)?;
-        Ok(Self { shards: ask_shards(&mut leaders)?, leaders })
+        let shards = ask_shards(&mut leaders)?;
+        let dialect = dialect::ask(|words| leaders.request(0, OwnedArgs::from_iter(words).encoded()))?;
+        Ok(Self { leaders, shards, dialect })
+    }
+
+    /// What all its nodes took when it connected.
+    pub fn dialect(&self) -> Dialect {
+        self.dialect
     }
 
     /// The shards as they were when it connected, or began the import.

@@ -1,15 +1,13 @@
 //! What Redis and Valkey write for replicas and into append-only files, where slotcast does not take it as it is.
 
-use std::ops::Range;
-
 use slotcast_command::argument::is_word;
+use slotcast_command::stream::idempotence::REPLAY;
+use slotcast_keyspace::rdb::dialect::Dialect;
 use slotcast_wire::args::{Args, OwnedArgs};
 use slotcast_wire::number::parse_i64;
 
-/// Commands that change no value. PFDEBUG changes only a HyperLogLog's encoding, and the last two concern the producers of a stream,
-/// which are not kept here.
-const WITHOUT_EFFECT: [&str; 7] =
-    ["ping", "publish", "spublish", "replconf", "pfdebug", "xcfgset", "xidmprecord"];
+/// Commands that change no value. PFDEBUG changes only a HyperLogLog's encoding.
+const WITHOUT_EFFECT: [&str; 5] = ["ping", "publish", "spublish", "replconf", "pfdebug"];
 
 /// What has the effect here that a command had at its source.
 #[derive(Debug, PartialEq)]
@@ -23,11 +21,26 @@ pub enum Equivalent {
 }
 
 /// A malformed command stays as it is, and fails when it is executed.
-pub fn equivalent(args: Args<'_>) -> Equivalent {
+pub fn equivalent(args: Args<'_>, target: Dialect) -> Equivalent {
     let is = |name| is_word(args.name(), name);
     let changed = match () {
         _ if WITHOUT_EFFECT.into_iter().any(is) => Some(Equivalent::Nothing),
-        _ if is("xadd") || is("xtrim") => without_stream_options(args),
+        _ if is("xadd") || is("xtrim") => with_stream_outcome(args, target),
+        _ if (is("xcfgset") || is("xidmprecord")) && !target.has_extended_streams() => {
+            Some(Equivalent::Nothing)
+        }
+        // XIDMPRECORD itself would fail if the iid's earlier use has expired only at the source.
+        _ if is("xidmprecord") && args.len() == 5 => Some(Equivalent::Other(OwnedArgs::from_iter([
+            b"XADD",
+            args.at(1),
+            REPLAY.as_bytes(),
+            b"IDMP",
+            args.at(2),
+            args.at(3),
+            args.at(4),
+            b"",
+            b"",
+        ]))),
         _ if is("hsetex") => with_fields_last(args, 2),
         _ if is("hpexpireat") => with_fields_last(args, 1),
         // A source also passes on an item that a full filter has refused. BF.MADD tells of that without failing.
@@ -41,27 +54,39 @@ pub fn equivalent(args: Args<'_>) -> Equivalent {
 
 /// The `~` of XADD and XTRIM comes as `=` with the outcome, and the LIMIT behind it no longer counts. The source has also decided
 /// about IDMP: it passes a duplicate on as well, but with `*` still in place of an id.
-fn without_stream_options(args: Args<'_>) -> Option<Equivalent> {
-    let (mut at, mut omitted, mut is_idempotent) = (2, Vec::<Range<usize>>::new(), false);
+fn with_stream_outcome(args: Args<'_>, target: Dialect) -> Option<Equivalent> {
+    let mut options = Vec::new();
+    let mut is_idempotent = false;
+    let mut at = 2;
     while let Some(word) = args.get(at).filter(|word| word.first().is_some_and(u8::is_ascii_alphabetic)) {
         let is = |name| is_word(word, name);
         let (length, is_kept) = match () {
             _ if is("maxlen") || is("minid") => {
                 (2 + usize::from(matches!(args.at(at + 1), b"=" | b"~")), true)
             }
-            _ if is("limit") || is("idmpauto") => (2, false),
-            _ if is("idmp") => (3, false),
+            _ if is("limit") => (2, false),
+            _ if is("idmp") || is("idmpauto") => {
+                is_idempotent = true;
+                (2 + usize::from(is("idmp")), target.has_extended_streams())
+            }
             _ => (1, true),
         };
-        is_idempotent |= is("idmp") || is("idmpauto");
-        omitted.extend((!is_kept).then_some(at..at + length));
+        if at + length > args.len() {
+            return None;
+        }
+        if is_kept {
+            options.extend(args.from(at).to(length));
+        }
         at += length;
     }
-    if is_idempotent && args.at(at) == b"*" {
+    if is_idempotent && target.has_extended_streams() {
+        options.push(REPLAY.as_bytes());
+    } else if is_idempotent && args.at(at) == b"*" {
         return Some(Equivalent::Nothing);
+    } else if options.len() == at - 2 {
+        return None;
     }
-    let kept = (0..args.len()).filter(|at| !omitted.iter().any(|range| range.contains(at)));
-    (!omitted.is_empty()).then(|| Equivalent::Other(kept.map(|at| args.at(at)).collect()))
+    Some(Equivalent::Other(args.to(2).iter().chain(options).chain(args.from(at)).collect()))
 }
 
 /// Redis 8 allows options behind the fields, each of which has so many words.
@@ -79,7 +104,7 @@ mod tests {
     use super::*;
 
     fn rewritten(line: &str) -> String {
-        match equivalent(OwnedArgs::from_iter(line.split(' ')).as_args()) {
+        match equivalent(OwnedArgs::from_iter(line.split(' ')).as_args(), Dialect::Redis) {
             Equivalent::Same => line.into(),
             Equivalent::Nothing => String::new(),
             Equivalent::Other(other) => {

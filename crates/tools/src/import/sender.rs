@@ -6,11 +6,12 @@ use slotcast_keyspace::rdb::payload::is_of_module;
 use slotcast_keyspace::reclaim::uses::Past;
 use slotcast_wire::slot::slot_of;
 
+use crate::client::dialect;
 use crate::client::failure::Failure;
 use crate::client::large;
 use crate::client::large::staging::{Destination, Expiry, Outcome};
 use crate::client::nodes::Nodes;
-use crate::client::reply::{bytes, field, setting};
+use crate::client::reply::{bytes, setting};
 use crate::client::server_error::{ErrorKind, ServerError};
 use crate::import::checked::Outgoing;
 use crate::import::round::{Request, Round};
@@ -43,8 +44,8 @@ pub struct Sender<'a> {
 impl<'a> Sender<'a> {
     /// Asks the servers what they take.
     pub fn new(nodes: &'a mut Nodes, replace: bool) -> Self {
-        let is_valkey =
-            nodes.command(&["INFO", "server"]).is_ok_and(|reply| field(&reply, "valkey_version").is_some());
+        let dialect =
+            nodes.command(&["INFO", "server"]).map_or(Dialect::Redis, |reply| dialect::of_server(&reply));
         let limits = nodes.masters().into_iter().map(|master| {
             setting(&nodes.command_at(&master, &["CONFIG", "GET", "proto-max-bulk-len"]).ok()?)
         });
@@ -52,7 +53,7 @@ impl<'a> Sender<'a> {
             limit: limits.min().flatten(),
             nodes,
             replace,
-            dialect: if is_valkey { Dialect::Valkey } else { Dialect::Redis },
+            dialect,
             round: Round::default(),
             tally: Tally::default(),
             restored: Positions::default(),

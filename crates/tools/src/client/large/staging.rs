@@ -7,10 +7,12 @@
 use redis_protocol::resp2::types::OwnedFrame;
 use slotcast_base::time::Millis;
 use slotcast_keyspace::rdb::checksum::checksum;
+use slotcast_keyspace::rdb::dialect::Dialect;
 use slotcast_wire::args::encode;
 use slotcast_wire::slot::slot_of;
 
 use crate::client::connection::Connection;
+use crate::client::dialect;
 use crate::client::failure::{Failure, first_error};
 use crate::client::large::sink::Sink;
 use crate::client::nodes::Nodes;
@@ -219,6 +221,10 @@ impl Sink for Staging<'_> {
         } else {
             Ok(())
         }
+    }
+
+    fn dialect(&mut self) -> Result<Dialect, Failure> {
+        dialect::ask(|words| self.ask(&words.map(str::as_bytes)))
     }
 
     fn begin_with(&mut self, payload: &[u8]) -> Result<(), Failure> {

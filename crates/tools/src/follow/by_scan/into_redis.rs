@@ -5,7 +5,6 @@
 
 use std::collections::BTreeMap;
 
-use redis_protocol::resp2::types::OwnedFrame;
 use slotcast_base::time::Millis;
 use slotcast_keyspace::rdb::content::Content;
 use slotcast_keyspace::rdb::dialect::Dialect;
@@ -14,6 +13,7 @@ use slotcast_wire::args::OwnedArgs;
 use slotcast_wire::slot::slot_of;
 
 use crate::client::connection::Connection;
+use crate::client::dialect::{of_server, version};
 use crate::client::failure::{Failure, first_error};
 use crate::client::nodes::Nodes;
 use crate::client::reply::{bytes, elements, field, number, printable};
@@ -140,19 +140,14 @@ pub struct IntoRedis {
     source: String,
 }
 
-/// The major and minor version in a field of INFO.
-pub fn version(server: &OwnedFrame, name: &str) -> Option<(u32, u32)> {
-    let text = field(server, name)?;
-    let mut numbers = text.split('.').map(str::parse);
-    Some((numbers.next()?.ok()?, numbers.next()?.ok()?))
-}
-
 impl IntoRedis {
     /// Writes nothing yet.
     pub fn new(target: &Side) -> Self {
         let dialect = match version(&target.server, "valkey_version") {
             Some(valkey) => (valkey >= (9, 0)).then_some(Dialect::Valkey),
-            None => (version(&target.server, "redis_version") >= Some((7, 4))).then_some(Dialect::Redis),
+            None => {
+                (version(&target.server, "redis_version") >= Some((7, 4))).then(|| of_server(&target.server))
+            }
         };
         let nodes = target.nodes.duplicate();
         Self { nodes, dialect, writers: BTreeMap::new(), mark: Mark::default(), source: String::new() }
@@ -290,13 +285,14 @@ impl Sink for IntoRedis {
         if self.dialect.is_none() {
             refuse_expiring_fields(database, name, content)?;
         }
-        let request = restore_request(name, content, deadline, self.dialect.unwrap_or(Dialect::Redis));
+        let dialect = self.dialect.unwrap_or(Dialect::Redis);
+        let request = restore_request(name, content, deadline, dialect);
         let writer = self.writer(database, name).map_err(of_target)?;
         if let Some(request) = request {
             return writer.push(name, &request).map_err(of_target);
         }
         let mut slice = Vec::new();
-        let sent = in_slices(name, content, deadline, |requests| {
+        let sent = in_slices(name, content, deadline, dialect, |requests| {
             slice.extend_from_slice(requests);
             if slice.len() < BATCH_BYTES {
                 Ok(())

@@ -115,7 +115,9 @@ impl Sink for IntoSlotcast {
         let shard = self.importer.shards().of_key(name);
         match restore_request(name, content, deadline, Dialect::Redis) {
             Some(request) => self.push(shard, database, request.encoded()),
-            None => in_slices(name, content, deadline, |requests| self.push(shard, database, requests)),
+            None => in_slices(name, content, deadline, self.importer.dialect(), |requests| {
+                self.push(shard, database, requests)
+            }),
         }
     }
 

@@ -12,11 +12,12 @@ pub mod sink;
 
 use std::time::{Duration, Instant};
 
+use crate::client::dialect::version;
 use crate::client::failure::Failure;
 use crate::client::nodes::Nodes;
 use crate::client::reply::field;
 use crate::follow::by_scan::copier::{Copier, Ends};
-use crate::follow::by_scan::into_redis::{IntoRedis, version};
+use crate::follow::by_scan::into_redis::IntoRedis;
 use crate::follow::by_scan::into_slotcast::{IntoSlotcast, SOURCE};
 use crate::follow::by_scan::sink::{Mark, Sink, Standing, await_round};
 use crate::follow::keys::feed::Feed;

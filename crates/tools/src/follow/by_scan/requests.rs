@@ -30,9 +30,10 @@ pub fn in_slices(
     name: &[u8],
     content: &Content<'_>,
     deadline: Option<Millis>,
+    dialect: Dialect,
     mut send: impl FnMut(&[u8]) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
-    let (rewriter, mut failure) = (Rewriter::new(Shards::one(), &[0..=SLOTS as u16 - 1]), None);
+    let (rewriter, mut failure) = (Rewriter::new(Shards::one(), &[0..=SLOTS as u16 - 1], dialect), None);
     let sent = rewriter.content(0, name, deadline, content, &mut |_, _, requests| {
         failure = send(requests).err();
         failure.as_ref().map_or(Ok(()), |_| Err("it is not sent on".into()))

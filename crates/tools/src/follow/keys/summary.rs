@@ -14,6 +14,7 @@ use slotcast_keyspace::rdb::skimmed::Skimmed;
 use slotcast_keyspace::types::document::node::{Node, Shape};
 use slotcast_keyspace::types::filter::Filter;
 use slotcast_keyspace::types::filter::head::PART_BYTES;
+use slotcast_keyspace::types::producers::Producers;
 use slotcast_keyspace::types::stream::Stream;
 use slotcast_keyspace::types::value::{Value, ValueRef};
 
@@ -113,7 +114,10 @@ fn aspects(content: &Content<'_>, now: Millis) -> Result<Vec<Aspect>, Failure> {
         let name = if matches!(content.last, ValueRef::Bytes(_)) { "bytes" } else { "elements" };
         sums.push(Aspect { name, weight: Weight::Always, count: length as u64, digest: sequence.finish() });
     }
-    sums.extend(content.last.of().into_iter().flat_map(marks_and_groups));
+    if let Some(stream) = content.last.of::<Stream>() {
+        sums.extend(marks_and_groups(stream));
+        sums.extend(producers(stream.producers().unwrap_or(&Producers::default()), now));
+    }
     Ok(sums)
 }
 
@@ -200,6 +204,9 @@ fn marks_and_groups(stream: &Stream) -> Vec<Aspect> {
                 .map(move |(id, pending)| ((name, id.ms, id.seq), pending))
         })
     };
+    let nacked = stream.groups().flat_map(|(name, group)| {
+        group.nacked().enumerate().map(move |(rank, (id, _))| (name, rank, pair(id)))
+    });
     let consumers = stream
         .groups()
         .flat_map(|(name, group)| group.consumers().map(move |(consumer, _)| (name, consumer)));
@@ -210,10 +217,14 @@ fn marks_and_groups(stream: &Stream) -> Vec<Aspect> {
         aspect("groups", stream.groups().map(|(name, _)| name)),
         aspect("last delivered ids", stream.groups().map(|(name, group)| (name, pair(group.last)))),
         aspect("pending entries", pending().map(|(entry, _)| entry)),
+        aspect("nacked entries", nacked),
         aspect("owners of pending entries", pending().map(|(entry, pending)| (entry, &pending.owner))),
         Aspect {
             weight: Weight::MayLag,
-            count: pending().map(|(_, pending)| pending.times).fold(0, u64::saturating_add),
+            // The counts of XNACK FATAL would saturate the sum.
+            count: pending()
+                .map(|(_, pending)| pending.times.min(u32::MAX.into()))
+                .fold(0, u64::saturating_add),
             ..aspect("delivery counts", pending().map(|(entry, pending)| (entry, pending.times)))
         },
         Aspect { weight: Weight::MayLag, ..aspect("consumers", consumers) },
@@ -225,6 +236,20 @@ fn marks_and_groups(stream: &Stream) -> Vec<Aspect> {
             weight: Weight::Idle,
             ..aspect("delivery times", pending().map(|(entry, pending)| (entry, pending.delivered)))
         },
+    ]
+}
+
+fn producers(producers: &Producers, now: Millis) -> [Aspect; 3] {
+    let retention = producers.retention();
+    let messages = producers.messages().filter(|message| !retention.has_expired(message.entry, now));
+    [
+        aspect("IDMP settings", [retention]),
+        aspect(
+            "idempotent ids",
+            messages.map(|message| (message.producer, message.iid, message.entry.ms, message.entry.seq)),
+        ),
+        // Redis reports no change for a duplicate.
+        Aspect { weight: Weight::Idle, ..aspect("IDMP counters", [(producers.added, producers.duplicates)]) },
     ]
 }
 

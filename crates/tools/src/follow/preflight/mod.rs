@@ -9,6 +9,7 @@ mod older_target;
 mod replication;
 mod room;
 mod server;
+mod streams;
 mod types;
 
 use std::path::Path;
@@ -129,6 +130,7 @@ impl Preflight<'_> {
                     cost::check_copy(master, rate, findings);
                 }
                 modules::check(master, findings);
+                streams::check(master, findings);
             }
             if self.source.is_cluster() {
                 replication::check_slots(master, findings);

@@ -36,7 +36,7 @@ pub fn run(
             session.end(End::Failed(no_thread(&error)));
         }
     }
-    let rewriter = &Rewriter::new(target.shards().clone(), &session.master.slots);
+    let rewriter = &Rewriter::new(target.shards().clone(), &session.master.slots, target.dialect());
     let senders = (MAX_SENDERS / import.source.masters().len()).min(stored.len()).max(1);
     std::thread::scope(|scope| {
         for first in 0..senders {

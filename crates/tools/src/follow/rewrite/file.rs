@@ -35,7 +35,7 @@ pub fn copy_file(
         None => format!("the source's snapshot cannot be copied: {why}"),
     };
     let mut reader = Reader::new(Keeping { from, kept }).map_err(unreadable)?.skimming();
-    let out = &mut Output::new(0, emit);
+    let out = &mut Output::new(0, rewriter.target, emit);
     while let Some(item) = reader.item().map_err(unreadable)? {
         match item {
             Item::Functions(text) => rewriter.send_library(&text, out)?,

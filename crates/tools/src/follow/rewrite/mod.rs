@@ -17,6 +17,7 @@ use slotcast_command::needs::reaches_beyond;
 use slotcast_command::spec::{Beside, Command, Run};
 use slotcast_command::table;
 use slotcast_keyspace::rdb::content::Content;
+use slotcast_keyspace::rdb::dialect::Dialect;
 use slotcast_keyspace::rdb::payload::dump_libraries;
 use slotcast_wire::args::Args;
 use slotcast_wire::number::parse_i64;
@@ -44,26 +45,28 @@ const RESHARDING: &str = "the source is resharding. Give the import up with --ab
 #[derive(Clone)]
 pub struct Rewriter {
     shards: Shards,
+    /// What the target takes.
+    target: Dialect,
     /// Whether the master has each slot. `None`: it has all.
     owned: Option<Vec<bool>>,
 }
 
 impl Rewriter {
     /// For a master with these slots.
-    pub fn new(shards: Shards, slots: &[RangeInclusive<u16>]) -> Self {
+    pub fn new(shards: Shards, slots: &[RangeInclusive<u16>], target: Dialect) -> Self {
         let owned = Vec::from_iter(ALL_SLOTS.map(|slot| slots.iter().any(|range| range.contains(&slot))));
-        Self { shards, owned: Some(owned).filter(|owned| owned.contains(&false)) }
+        Self { shards, target, owned: Some(owned).filter(|owned| owned.contains(&false)) }
     }
 
     /// Takes any command of the stream but SELECT, MULTI and EXEC. Of one that it refuses it emits nothing.
     pub fn command(&self, database: u64, args: Args<'_>, emit: Emit<'_>) -> Result<(), String> {
-        let equivalent = equivalent(args);
+        let equivalent = equivalent(args, self.target);
         let args = match &equivalent {
             Equivalent::Same => args,
             Equivalent::Other(other) => other.as_args(),
             Equivalent::Nothing => return Ok(()),
         };
-        let (is, out) = (|name| is_word(args.name(), name), &mut Output::new(database, emit));
+        let (is, out) = (|name| is_word(args.name(), name), &mut Output::new(database, self.target, emit));
         if is("cluster") && is_word(args.at(1), "flushslot") {
             let slot = parse_i64(args.at(2));
             return self.flush_slots("FLUSHSLOTS", |other| slot == Some(other.into()), out);
@@ -82,6 +85,9 @@ impl Rewriter {
             "flushdb" if !self.has_database(database) => Ok(()),
             "flushdb" => self.flush("FLUSHDB", "FLUSHDBSLOTS", out),
             "swapdb" if self.shards.count() > 1 && (args.at(1) == b"0") == (args.at(2) == b"0") => Ok(()),
+            "xnack" if !self.target.has_extended_streams() => {
+                Err(unsupported("the target has it only from format 7"))
+            }
             _ if command.runs_scripts() => Err(unsupported("it is a script in place of its effects")),
             // Such as PFCOUNT, which has only cached its result.
             _ if !command.may_change(args) => Ok(()),
@@ -141,7 +147,7 @@ impl Rewriter {
 
     /// Removes what this master has brought, before another first copy. Libraries stay if other masters may have brought them.
     pub fn clear(&self, emit: Emit<'_>) -> Result<(), String> {
-        let out = &mut Output::new(0, emit);
+        let out = &mut Output::new(0, self.target, emit);
         self.flush("FLUSHALL", "FLUSHSLOTS", out)?;
         if self.owned.is_some() { Ok(()) } else { self.to_all(out, |out| out.send(["FUNCTION", "FLUSH"])) }
     }
@@ -155,7 +161,7 @@ impl Rewriter {
         content: &Content<'_>,
         emit: Emit<'_>,
     ) -> Result<(), String> {
-        let out = &mut Output::new(database, emit);
+        let out = &mut Output::new(database, self.target, emit);
         self.direct(database, name, out)?;
         send_content(Header::new(name, deadline), content, out)
     }

@@ -1,5 +1,6 @@
 //! Encoded requests on their way to a shard.
 
+use slotcast_keyspace::rdb::dialect::Dialect;
 use slotcast_wire::args::encode;
 
 /// Takes a shard's number, a database, and whole encoded requests. It may block, and its error is passed on.
@@ -41,13 +42,15 @@ impl Requests {
 pub(super) struct Output<'a> {
     pub shard: usize,
     pub database: u64,
+    /// What the target takes.
+    pub target: Dialect,
     emit: Emit<'a>,
     buffer: Vec<u8>,
 }
 
 impl<'a> Output<'a> {
-    pub fn new(database: u64, emit: Emit<'a>) -> Self {
-        Self { shard: 0, database, emit, buffer: Vec::with_capacity(256) }
+    pub fn new(database: u64, target: Dialect, emit: Emit<'a>) -> Self {
+        Self { shard: 0, database, target, emit, buffer: Vec::with_capacity(256) }
     }
 
     pub fn send<T: AsRef<[u8]>>(

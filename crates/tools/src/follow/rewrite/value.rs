@@ -118,6 +118,10 @@ struct GrowingKey<'a, 'e> {
 }
 
 impl Sink for GrowingKey<'_, '_> {
+    fn dialect(&mut self) -> Result<Dialect, Failure> {
+        Ok(self.out.target)
+    }
+
     fn push(&mut self, command: &str, arguments: &[&[u8]]) -> Result<(), Failure> {
         let words =
             command.split(' ').map(str::as_bytes).chain([&self.name[..]]).chain(arguments.iter().copied());

@@ -19,6 +19,7 @@ use slotcast_command::table;
 use slotcast_keyspace::Keyspace;
 use slotcast_keyspace::effect::Nobody;
 use slotcast_keyspace::locked::{Execution, Locked};
+use slotcast_keyspace::rdb::dialect::Dialect;
 use slotcast_lua::logged::interpreter::{self, Call};
 use slotcast_lua::program::Program;
 use slotcast_wire::args::{Args, OwnedArgs};
@@ -99,7 +100,7 @@ impl<'k> Replay<'k> {
             reply.ok();
             return Ok(());
         }
-        let equivalent = equivalent(args);
+        let equivalent = equivalent(args, Dialect::Slotcast);
         let args = match &equivalent {
             Equivalent::Same => args,
             // A script's own calls are not what Redis has made of them.
