@@ -122,7 +122,7 @@ impl<R: Read> Reader<R> {
         let version = version.and_then(|digits| std::str::from_utf8(digits).ok()?.parse().ok());
         match version {
             None if head.starts_with(COMPRESSED) => Err(Unfit::new(
-                "Valkey has compressed it as a whole: run CONFIG SET rdbcompression yes there, then SAVE or \
+                "Valkey has compressed it as a whole: run CONFIG SET rdbcompression yes there, then BGSAVE or \
                  BGREWRITEAOF, and load the result",
             )),
             None => Err(Unfit::new("it is no RDB file")),
@@ -216,7 +216,7 @@ impl<R: Read> Reader<R> {
                 }
                 INLINE_COMMAND if self.version > VALKEY => {
                     return Err(Unfit::new(
-                        "it has commands between its keys: load a file that SAVE has written",
+                        "it has commands between its keys: load a file that BGSAVE has written",
                     ));
                 }
                 SLOT_IMPORT => {

@@ -63,8 +63,12 @@ pub fn restore(nodes: &Nodes, users: &Users, wanted: Wanted) -> Result<(usize, V
     let mut node = Connection::open(address, &nodes.target, PATIENCE).map_err(failed)?;
     let (restored, kept) = set(&mut node, me, users, wanted).map_err(|why| failed(why.into()))?;
     let sentence = |name: &[u8]| {
-        let flag = if name == me || name == DEFAULT { "--all-users" } else { "--replace" };
-        format!("the user {} differs from the backup's, and was kept ({flag} overwrites it)", printable(name))
+        let remedy = if name == me || name == DEFAULT {
+            "--all-users overwrites it"
+        } else {
+            "--replace overwrites it, and the keys too"
+        };
+        format!("the user {} differs from the backup's, and was kept ({remedy})", printable(name))
     };
     Ok((restored, kept.into_iter().map(sentence).collect()))
 }
@@ -91,8 +95,11 @@ pub fn of_source(nodes: &Nodes) -> Result<Users, String> {
 /// Sets a source's users on the target, which may be a Redis cluster. Returns how many, and those that differ but were kept.
 pub fn copy(nodes: &Nodes, users: &Users, wanted: Wanted) -> Result<(usize, BTreeSet<String>), String> {
     let me = nodes.target.user.as_deref().unwrap_or(DEFAULT);
-    let failed =
-        |why: ServerError| format!("the target has not taken all users ({why}); set the rest by ACL SETUSER");
+    let failed = |why: ServerError| {
+        format!(
+            "the target has not taken all users ({why}); set the rest by ACL SETUSER, and leave --users and --all-users out"
+        )
+    };
     let report = nodes.command(&["INFO", "server"]).map_err(failed)?;
     let shares_users = field(&report, "slotcast_version").is_some();
     let (mut most, mut all_kept) = (0, BTreeSet::new());

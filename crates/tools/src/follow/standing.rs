@@ -172,7 +172,7 @@ impl Standing {
                 "the import has ended in some shards, which take writes; run --finish again".into()
             }
             Self::Ended(id) => format!(
-                "the import from {} has ended, and its keys are the target's own now; only FLUSHALL there removes them",
+                "the import from {} has ended, and its keys are the target's own now; only FLUSHALL at each of its masters removes them",
                 id.source()
             ),
         }

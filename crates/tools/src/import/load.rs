@@ -20,7 +20,7 @@ use crate::import::aof::replay::Replay;
 use crate::import::source::Source;
 
 /// What to do about commands that cannot be replayed. A rewrite leaves only values, which need no command.
-const REWRITE: &str = "Run BGREWRITEAOF or SAVE on the server that wrote it, and load the result";
+const REWRITE: &str = "Run BGREWRITEAOF or BGSAVE on the server that wrote it, and load the result";
 
 /// Whether a file has commands from this byte on.
 pub fn has_commands_at(file: &File, position: u64) -> bool {
@@ -107,7 +107,7 @@ impl Loader<'_> {
         let count = self.databases;
         let Some(number) = u32::try_from(database).ok().filter(|number| *number < count) else {
             return Err(format!(
-                "it has keys in database {database}, but there are only {count}: see databases"
+                "it has keys in database {database}, but there are only {count}: raise `databases` above {database}"
             ));
         };
         if value.is_spent() {
@@ -137,7 +137,8 @@ impl Loader<'_> {
                 Ok(Next::Truncated) => break false,
                 Err(why) => {
                     let advice = format!(
-                        "To give up all writes from there on, load a copy that is cut to {intact} bytes"
+                        "To give up all writes from there on, load a copy that is cut to {intact} bytes. If a manifest lists the \
+                         file, copy its whole folder, empty the files that are listed after it, and load that folder"
                     );
                     return Err(format!("byte {}: {why}. {advice}", commands.position()));
                 }

@@ -288,7 +288,7 @@ impl<'a> Copier<'a> {
             let unfit = |why| {
                 let key = key_label(database, name);
                 Failure::lasting(format!(
-                    "{key} cannot be copied: {why}. Remove it from the source, and run this again"
+                    "{key} cannot be copied: {why}. Move it to another server, or delete it if no program needs it, and run this again"
                 ))
             };
             let Some(value) = decode(&dumped).map_err(unfit)? else { return sink.remove(database, name) };

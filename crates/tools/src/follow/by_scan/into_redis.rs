@@ -45,7 +45,7 @@ fn refuse_expiring_fields(database: u64, name: &[u8], content: &Content<'_>) -> 
     content.each(|part| match part {
         ValueRef::Collection(part) if part.is_dated() => Err(Failure::lasting(format!(
             "{} has fields that expire, which the target cannot store. Take Redis 7.4 or Valkey 9 or later, \
-             or remove the deadlines with HPERSIST",
+             or remove the deadlines with HPERSIST if the fields may stay for ever",
             key_label(database, name)
         ))),
         _ => Ok(()),

@@ -77,7 +77,7 @@ fn check_ends(ends: &mut Ends, options: &Options, say: &dyn Fn(&str)) -> Result<
             side.libraries()
         });
         allowed.map_err(|why| {
-            format!("{why}; --by-scan needs SCAN, EXISTS, DUMP, PEXPIRETIME, FUNCTION DUMP and all keys")
+            format!("{why}; --by-scan needs +scan +exists +dump +pexpiretime +select +function|dump %R~*")
         })?;
         side.warn_of_touching(say)?;
     }
@@ -91,7 +91,7 @@ fn check_ends(ends: &mut Ends, options: &Options, say: &dyn Fn(&str)) -> Result<
             } else if keys == 0 && ends.target.count_keys()? > 0 {
                 return Err(
                     "the source is empty, so --overwrite would only remove the target's keys. The order is \
-                            `follow SOURCE URL`; if it is right, run FLUSHALL at the target first"
+                            `follow SOURCE URL`; if it is right, run FLUSHALL at each master of the target first"
                         .into(),
                 );
             }
@@ -117,8 +117,9 @@ fn check_redis(target: &mut Side) -> Result<(), String> {
     let nobody = i64::MAX.to_string();
     ["LIST", "KILL"].iter().try_for_each(|verb| {
         let allowed = target.ask_masters(0, &["CLIENT", verb, "ID", &nobody]).map(drop).map_err(String::from);
-        allowed
-            .map_err(|why| format!("{why}; --by-scan needs CLIENT {verb} there, to shut an earlier run out"))
+        allowed.map_err(|why| {
+            format!("{why}; --by-scan needs +client|list +client|kill there, to shut an earlier run out")
+        })
     })
 }
 

@@ -22,7 +22,8 @@ const TIGHT_PERCENT: u64 = 70;
 /// Writes that take from one key and give to another, so that they cannot be divided among shards.
 const ACROSS_KEYS: &str = "bitop blmove brpoplpush copy geosearchstore lmove move pfmerge rename renamenx rpoplpush \
                            sdiffstore sinterstore smove sunionstore swapdb zdiffstore zinterstore zrangestore zunionstore";
-const ONE_SHARD: &str = "import into a single node, or a cluster with `cluster-shards 1`";
+const ONE_SHARD: &str =
+    "import into a single node, or a cluster with `cluster-shards 1` and a standalone-port";
 
 /// The target's nodes that lead slots.
 pub fn leaders(target: &Target) -> Result<Vec<Server>, String> {
@@ -78,9 +79,10 @@ pub fn check(
 ) {
     let keys = sum(leaders.iter().map(Server::keys));
     if keys > 0 {
+        let addresses = Vec::from_iter(leaders.iter().map(|leader| leader.address.to_string()));
         findings.refuse(
             &format!("the target is not empty (keys: {keys})"),
-            "empty it with FLUSHALL, or name another",
+            &format!("name another, or if its keys can go, run FLUSHALL at {}", addresses.join(", ")),
         );
     }
     let limit = |leader: &Server| {

@@ -36,7 +36,7 @@ pub fn check_access(master: &mut Server, login: &Target, findings: &mut Findings
         Some((product, version @ (major, minor))) if version < OLDEST => {
             let cause =
                 format!("{address} is {product} {major}.{minor}, and only 7.0 or later can be followed");
-            findings.refuse(&cause, "upgrade it, or add --by-scan");
+            findings.refuse(&cause, "upgrade it, or stop its writers, run BGSAVE, and send that file with `slotcast --load FILE --to URL`");
             return false;
         }
         Some((product, version))
@@ -99,7 +99,10 @@ pub fn check_slots(master: &mut Server, findings: &mut Findings) {
     let address = &master.address;
     if is_by_key == Some(true) || tasks > Some(0) || has_jobs {
         let cause = format!("a reshard is under way at {address}");
-        findings.refuse(&cause, "wait for its end, or close its open slots with `redis-cli --cluster fix`");
+        findings.refuse(
+            &cause,
+            &format!("wait for its end, or if it was interrupted, run `redis-cli --cluster fix {address}`"),
+        );
     } else if is_by_key.is_none() {
         findings.warn(
             &format!("{address} does not tell whether slots are moving"),

@@ -1,6 +1,6 @@
 //! Finds the source's keys of types that slotcast lacks. It scans only where INFO cannot rule them out.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
 use slotcast_wire::args::OwnedArgs;
@@ -22,8 +22,14 @@ const PAGE: &str = "1000";
 const MAX_TYPES: usize = 32;
 const MAX_SHOWN_BYTES: usize = 100;
 
-/// For each type the count of its keys, and one of them.
-type Foreign = BTreeMap<String, (u64, String)>;
+/// The keys of one type.
+struct Keys {
+    count: u64,
+    example: String,
+    databases: BTreeSet<u64>,
+}
+
+type Foreign = BTreeMap<String, Keys>;
 
 /// Gives up at the deadline, with a warning.
 pub fn check(master: &mut Server, deadline: Option<Instant>, findings: &mut Findings) {
@@ -41,13 +47,15 @@ pub fn check(master: &mut Server, deadline: Option<Instant>, findings: &mut Find
             "such a key would stop the copy. --check reads them all, and needs +scan +type +select %R~*",
         );
     }
-    for (name, (count, example)) in found {
+    for (name, Keys { count, example, databases }) in found {
+        let databases = Vec::from_iter(databases.iter().map(u64::to_string)).join(", ");
         let cause = format!(
             "{address} has keys of the type {name}, which slotcast lacks ({count} found, such as {example})"
         );
         findings.refuse(
             &cause,
-            &format!("delete them, or move them to another server; `SCAN 0 TYPE {name}` lists them"),
+            &format!("move them to another server, or delete them if no program needs them. To list them, continue \
+                 `SCAN 0 TYPE {name}` in database {databases} until its cursor is 0"),
         );
     }
 }
@@ -94,7 +102,10 @@ fn scan(
             if name != "none" && !TYPES.contains(&&*name) && found.len() < MAX_TYPES {
                 let example =
                     format!("`{}` in database {database}", printable(&key[..key.len().min(MAX_SHOWN_BYTES)]));
-                found.entry(name).or_insert((0, example)).0 += 1;
+                let of_type =
+                    found.entry(name).or_insert(Keys { count: 0, example, databases: BTreeSet::new() });
+                of_type.count += 1;
+                of_type.databases.insert(database);
             }
         }
         cursor = printable(bytes(next));

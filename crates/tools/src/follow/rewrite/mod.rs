@@ -34,7 +34,7 @@ use crate::import::propagated::{Equivalent, equivalent};
 const QUOTED_BYTES: usize = 200;
 
 const ONE_SHARD: &str = "That needs a target with one shard: give the import up with --abort, send the target CLUSTER ARRANGE \
-                         SHARDS 1, and begin again";
+                         SHARDS 1, and begin again once CLUSTER SHARDS lists only one";
 const UNSUPPORTED: &str =
     "Give the import up with --abort, and begin again when the source's clients no longer send it";
 /// A moved key is a removal in one master's stream and a write in another's, in no known order.

@@ -95,7 +95,13 @@ impl<'k> Replay<'k> {
     /// `Err`: the command is not supported. Any other error is its reply.
     fn execute(&mut self, args: Args<'_>, reply: &mut Reply<'_>, is_in_script: bool) -> Result<(), String> {
         if is_word(args.name(), "select") {
-            let beyond = |_| format!("there are only {} databases: see databases", self.databases);
+            let beyond = |_| {
+                format!(
+                    "there are only {} databases: raise `databases` above {}",
+                    self.databases,
+                    args.at(1).escape_ascii()
+                )
+            };
             self.selected = database(args.at(1), self.databases).map_err(beyond)?;
             reply.ok();
             return Ok(());
