@@ -27,9 +27,9 @@ fn main() -> ExitCode {
     }
     match flags::parse(&arguments, &mut std::io::stdin()) {
         Ok(Invocation::Run(config)) => run(*config),
-        Ok(Invocation::Import { file, to, user, replace, config }) => {
+        Ok(Invocation::Import { file, to, user, replace, is_strict, config }) => {
             log::start(&config);
-            ended(import(&file, &to, user, replace, &config))
+            ended(import(&file, &to, user, replace, is_strict, &config))
         }
         Ok(Invocation::Salvage(folder)) => match slotcast::node::salvage::run(&folder) {
             Ok(report) => print(&report),
@@ -51,12 +51,15 @@ fn import(
     to: &str,
     user: Option<OsString>,
     replace: bool,
+    is_strict: bool,
     config: &Config,
 ) -> Result<(), String> {
     let live = config.live();
     let password = Some(live.requirepass.as_bytes().to_vec()).filter(|password| !password.is_empty());
     let credentials = Credentials { user: user.map(OsString::into_vec), password, tls: live.tls.clone() };
-    Import { target: Target::new(to, credentials)?, sources: Source::all_at(file)?, replace }.run().map(drop)
+    let target = Target::new(to, credentials)?;
+    let sources = Source::all_at(file)?.iter().map(|source| source.written_with(config)).collect();
+    Import { target, sources, replace, is_strict }.run().map(drop)
 }
 
 /// Unlike `print!`, survives a closed pipe (`slotcast --help | head`).

@@ -215,7 +215,8 @@ pub fn load(config: &Config, first: &Arc<Keyspace>, source: &Source, is_dump: bo
     };
     let allows_truncation = config.loads_truncated_logs();
     let (databases, now) = (config.startup.databases, Clock::System.machine());
-    let expired = Loader { first, databases, now, is_dump, allows_truncation, progress }.load(source)?;
+    let expired = Loader { first, databases, now, is_dump, allows_truncation, progress }
+        .load(&source.written_with(config))?;
     info!(keys = keys(), expired, seconds = begun.elapsed().as_secs_f32(), "{name} is loaded");
     Ok(())
 }

@@ -157,7 +157,6 @@ def test_one_shard_takes_any_keys_and_databases() -> None:
         send(source, "MSET a 1 w1 3 w2 1 w3 2; RENAME a b; COPY b c DB 2; COPY b c DB 3; PEXPIRE b 1000000; MOVE b 1")
         send(source, "MOVE list 0; SWAPDB 1 2; SET late 1", db=1)
         send(source, "SORT list BY w* GET w* GET # STORE sorted; SORT list BY w* ALPHA STORE lettered")
-        tool.wait_for("warning: SORT list")
         send(source, "FLUSHDB", db=3)
         caught_up(source, target, tool)
         for db in range(4):

@@ -74,11 +74,17 @@ def reply(value: Any) -> bytes:
     return f"${len(value)}\r\n{value}\r\n".encode()
 
 
-def mock_source(writes: Sequence[Sequence[object]], types: dict[str, str], error_rate: str = "0.01", facts: str = "") -> str:
+def mock_source(
+    writes: Sequence[Sequence[object]],
+    types: dict[str, str],
+    error_rate: str = "0.01",
+    facts: str = "",
+    json_module: str = "name=ReJSON,ver=80800",
+) -> str:
     """The URL of a master that answers PSYNC with SNAPSHOT and these writes, and SCAN with the keys of `types`."""
     snapshot, stream, history = file(*SNAPSHOT).read_bytes(), b"".join(encode(*words) for words in writes), "a" * 40
     report = f"""redis_version:8.8.0 redis_mode:standalone role:master master_replid:{history} master_repl_offset:{len(stream)}
-        module:name=ReJSON,ver=80800 module:name=bf,ver=80800 db0:keys={len(types)} {facts}"""
+        module:{json_module} module:name=bf,ver=80800 db0:keys={len(types)} {facts}"""
     answers = {
         "INFO": reply("\r\n".join(report.split())),
         "SCAN": reply(["0", list(types)]),

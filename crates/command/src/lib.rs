@@ -15,6 +15,7 @@ pub mod allocation;
 pub mod argument;
 pub mod blocking;
 mod bloom;
+pub mod dialect;
 pub mod error;
 pub mod execute;
 mod hash;

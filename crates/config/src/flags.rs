@@ -24,6 +24,8 @@ pub enum Invocation {
         user: Option<OsString>,
         /// Whether keys that are there already get the file's values.
         replace: bool,
+        /// Whether keys that the servers do not keep are a failure.
+        is_strict: bool,
         /// For the log, the password and the certificates.
         config: Box<Config>,
     },
@@ -63,7 +65,14 @@ pub fn parse<A: Into<OsString> + Clone>(
         return Ok(Invocation::Checked(config));
     }
     if let (Some(file), Some(to)) = (load.clone(), to) {
-        return Ok(Invocation::Import { file, to, user, replace: matches.get_flag(REPLACE), config });
+        return Ok(Invocation::Import {
+            file,
+            to,
+            user,
+            replace: matches.get_flag(REPLACE),
+            is_strict: matches.get_flag(STRICT),
+            config,
+        });
     }
     if load.is_some() && config.startup.cluster_enabled {
         let message = "--load fills a single node; to fill a cluster that runs, say --to HOST:PORT as well";
@@ -79,6 +88,7 @@ const LOAD: &str = "load";
 const SALVAGE: &str = "salvage";
 const TO: &str = "to";
 const REPLACE: &str = "replace";
+const STRICT: &str = "strict";
 
 /// All flags, also for the completions of shells.
 pub fn command() -> Command {
@@ -96,6 +106,7 @@ pub fn command() -> Command {
     let file = Arg::new(LOAD).long(LOAD).value_name("PATH").value_parser(clap::value_parser!(PathBuf));
     let to = Arg::new(TO).long(TO).value_name("URL").requires(LOAD);
     let replace = Arg::new(REPLACE).long(REPLACE).action(ArgAction::SetTrue).requires(TO);
+    let strict = Arg::new(STRICT).long(STRICT).action(ArgAction::SetTrue).requires(TO);
     let salvage =
         Arg::new(SALVAGE).long(SALVAGE).value_name("FOLDER").value_parser(clap::value_parser!(PathBuf));
     let command = command
@@ -108,7 +119,8 @@ pub fn command() -> Command {
             "With --load: start nothing, bring the keys into the cluster or the server at HOST:PORT or \
              redis[s]://[[USER]:PASSWORD@]HOST[:PORT][/DATABASE]; --user, REDISCLI_AUTH and --tls-*-file apply",
         ))
-        .arg(replace.help("With --to: give keys that are there already the file's values"));
+        .arg(replace.help("With --to: give keys that are there already the file's values"))
+        .arg(strict.help("With --to: fail if the target has not kept every key, as when it evicts"));
     command.args(DIRECTIVES.iter().map(flag))
 }
 

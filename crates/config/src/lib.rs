@@ -31,7 +31,7 @@ pub mod syntax;
 mod table;
 mod unused;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -55,6 +55,8 @@ pub struct Config {
     pub remarks: Vec<String>,
     /// A file of keys that a single node begins with (`--load`).
     pub load: Option<PathBuf>,
+    /// The directives of Redis's modules. They matter only for replaying its append-only files.
+    pub module_settings: BTreeMap<String, String>,
     /// The live settings as the file and the flags have them.
     pub configured: Live,
     /// `None`: it was not read from a command line.
@@ -152,7 +154,8 @@ impl Config {
             read_line(&with_those_before(line, &mut save), &mut startup, &mut live, &mut notes)
                 .map_err(|error| error.with_lookalike_in(line))?;
         }
-        let Notes { mut remarks, mut passed_over } = notes;
+        let Notes { mut remarks, module_settings } = notes;
+        let mut passed_over = BTreeSet::from_iter(module_settings.keys().cloned());
         find_in_dir(&mut startup, &mut live);
         // Redis has two kinds of connections between nodes, and a file may say no for one of them.
         startup.tls_cluster |= startup.tls_replication;
@@ -178,7 +181,7 @@ impl Config {
             let names = Vec::from_iter(passed_over);
             remarks.push(format!("these directives mean nothing here: {}", names.join(", ")));
         }
-        Ok(Config { remarks, ..Config::new(startup, live) })
+        Ok(Config { remarks, module_settings, ..Config::new(startup, live) })
     }
 
     /// Reads the text of a configuration file; `file` is its name in error messages.
@@ -204,6 +207,7 @@ impl Config {
             live: Arc::new(ArcSwap::from_pointee(live)),
             remarks: Vec::new(),
             load: None,
+            module_settings: BTreeMap::new(),
             source: None,
             watchers: Mutex::default(),
             guards: Mutex::default(),
@@ -379,8 +383,8 @@ fn with_those_before(line: &Line, save: &mut Vec<String>) -> Line {
 #[derive(Default)]
 struct Notes {
     remarks: Vec<String>,
-    /// Directives without a meaning that CONFIG does not know.
-    passed_over: BTreeSet<String>,
+    /// The directives of modules, which CONFIG does not know.
+    module_settings: BTreeMap<String, String>,
 }
 
 fn read_line(
@@ -400,7 +404,7 @@ fn read_line(
         }
         if let Some(passed) = unused::pass_over(name, values) {
             passed.map_err(|reason| error(format!("'{name}': {reason}")))?;
-            notes.passed_over.insert(name.to_ascii_lowercase());
+            notes.module_settings.insert(name.to_ascii_lowercase(), value);
             return Ok(());
         }
         return Err(error(unknown(name)));

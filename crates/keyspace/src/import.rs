@@ -9,6 +9,8 @@ use parking_lot::{Mutex, MutexGuard};
 use slotcast_base::codec::{Malformed, put_short, put_short_bytes, read_short, read_short_bytes, take};
 use slotcast_base::time::Millis;
 
+use crate::refusals::Refusals;
+
 /// Where an import stands. The numbers are stored.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ImportState {
@@ -79,6 +81,8 @@ pub struct ImportStatus {
     pub sources: BTreeMap<Vec<u8>, SourceProgress>,
     /// The names of the function libraries from before it began, which an abort keeps.
     pub own_libraries: Vec<Vec<u8>>,
+    /// The writes that a client could not have made.
+    pub refusals: Refusals,
 }
 
 impl ImportStatus {
@@ -108,6 +112,7 @@ impl ImportStatus {
         }
         put_short(&mut out, self.own_libraries.len() as u64);
         self.own_libraries.iter().for_each(|name| put_short_bytes(&mut out, name));
+        self.refusals.encode(&mut out);
         Some(out)
     }
 
@@ -139,7 +144,8 @@ impl ImportStatus {
         for _ in 0..read_short(from)? {
             status.own_libraries.push(read_short_bytes(from)?.to_vec());
         }
-        from.is_empty().then_some(status).ok_or(Malformed)
+        status.refusals = Refusals::decode(from)?;
+        Ok(status)
     }
 }
 

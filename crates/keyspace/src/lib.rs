@@ -30,6 +30,7 @@ pub mod overlay;
 pub mod parking;
 pub mod rdb;
 pub mod reclaim;
+pub mod refusals;
 pub mod removals;
 pub mod reservation;
 pub mod reserved;

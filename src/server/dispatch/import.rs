@@ -1,5 +1,6 @@
 //! Routes IMPORT, which names its shard by a slot's number instead of a key.
 
+use slotcast_base::version::NEWEST;
 use slotcast_command::error::{CommandError, Outcome};
 use slotcast_command::import::{Action, slot};
 use slotcast_command::spec::Command;
@@ -51,6 +52,13 @@ impl Dispatch<'_> {
     fn check_topology(&self, action: &Action<'_>, slot: u16) -> Outcome {
         let Some(topology) = self.view.as_ref().map(|view| &view.topology) else { return Ok(()) };
         let owner = topology.slots.owner(slot);
+        if let Action::Apply(_, advance) = action
+            && topology.version < NEWEST
+            && Batch::parse(&advance.requests(), self.importable_databases())
+                .is_ok_and(|batch| batch.version() > topology.version)
+        {
+            return Err(CommandError::too_new("import"));
+        }
         match action {
             Action::Begin(_) if !topology.migrations.open.is_empty() => {
                 // A repeat changes nothing, and no move takes place in a shard that has an import.

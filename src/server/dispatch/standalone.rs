@@ -7,7 +7,7 @@ use std::time::Duration;
 use slotcast_base::id::GroupId;
 use slotcast_command::error::CommandError;
 use slotcast_command::execute::refusal;
-use slotcast_command::keys::databases::named;
+use slotcast_command::keys::databases::is_about_databases;
 use slotcast_command::needs::needs;
 use slotcast_command::spec::{Command, Run};
 use slotcast_keyspace::locked::Needs;
@@ -38,12 +38,6 @@ pub(crate) const NO_REPLICA: CommandError =
     CommandError::text("ERR This takes a replica of the shard on this node, and there is none");
 const DIVIDED: CommandError =
     CommandError::text("ERR The cluster has several shards now, and only database 0");
-
-/// Whether a request is of no use where there is only database 0: MOVE, SWAPDB, and COPY to another database.
-fn is_about_databases(command: &Command, args: Args<'_>) -> bool {
-    let Run::Across(beside, _) = command.run else { return false };
-    command.alone || named(beside, args, u32::MAX).is_some_and(|named| named.iter().any(|number| *number > 0))
-}
 
 /// Whether a follower may serve its node's standalone clients.
 pub(crate) fn keeps_up(follower: &Group) -> bool {

@@ -5,6 +5,7 @@
 
 mod answer;
 mod array;
+pub(crate) mod dialect;
 mod error;
 mod get;
 mod growth;

@@ -9,7 +9,7 @@ use crate::argument::{integer, is_word};
 use crate::error::{CommandError, Outcome};
 use crate::keys::scan::{EVERY_SHARD, check_flush};
 use crate::keys::second_key;
-use crate::spec::{Beside, Command, Flags, one_key};
+use crate::spec::{Beside, Command, Flags, Run, one_key};
 
 /// The rows of this file.
 #[rustfmt::skip] // a row reads as a row
@@ -49,6 +49,12 @@ pub fn named(beside: Beside, args: Args<'_>, count: u32) -> Option<Vec<u32>> {
     };
     // The command itself says what is wrong with others.
     Some(positions.into_iter().filter_map(|at| database(args.get(at)?, count).ok()).collect())
+}
+
+/// Whether a request is of no use where there is only database 0: MOVE, SWAPDB, and COPY to another database.
+pub fn is_about_databases(command: &Command, args: Args<'_>) -> bool {
+    let Run::Across(beside, _) = command.run else { return false };
+    command.alone || named(beside, args, u32::MAX).is_some_and(|named| named.iter().any(|number| *number > 0))
 }
 
 /// Where a database is among those that are held.

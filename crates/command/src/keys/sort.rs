@@ -199,6 +199,24 @@ fn sorted<'a>(
     Ok(chosen.map(|(_, element)| element).collect())
 }
 
+/// Whether the result of a request with BY and ALPHA depends on the order of equal weights, which Redis leaves to its C library and
+/// to a set's encoding.
+pub(crate) fn depends_on_ties(keys: &Locked<'_>, args: Args<'_>) -> bool {
+    let Ok(options) = SortOptions::parse(args, true) else { return false };
+    let Some(by) = options.by.filter(|by| options.alpha && by.contains(&b'*')) else { return false };
+    let first = usize::try_from(options.offset).unwrap_or(0);
+    let end = first.saturating_add(usize::try_from(options.count).unwrap_or(usize::MAX));
+    let options = SortOptions { offset: 0, count: -1, ..options };
+    let all = sorted(keys, args.at(1), &options).unwrap_or_default();
+    let stored = |element| values(keys, &options, element).map(Option::unwrap_or_default);
+    let mut start = 0;
+    all.chunk_by(|one, next| named(keys, by, *one) == named(keys, by, *next)).any(|tie| {
+        let is_wanted = start.max(first) < end.min(start + tie.len());
+        start += tie.len();
+        is_wanted && tie.windows(2).any(|pair| stored(pair[0]).ne(stored(pair[1])))
+    })
+}
+
 /// The elements at some positions of a value's own order.
 fn elements(value: &Value, positions: Range<usize>) -> Result<Vec<Element<'_>>, CommandError> {
     match value {

@@ -454,6 +454,19 @@ fn search<'a>(
     Ok(())
 }
 
+/// Whether the COUNT of a search that stores its result ends between two members at the same distance.
+pub(crate) fn depends_on_ties(name: &str, keys: &Locked<'_>, args: Args<'_>) -> Result<bool, CommandError> {
+    let set = keys.get::<SortedSet>(args.at(if name == "geosearchstore" { 2 } else { 1 }))?;
+    let query = match name {
+        "georadius" => around_position(set, args, Asks::Radius)?,
+        "georadiusbymember" => around_member(set, args, Asks::Radius)?,
+        _ => Query::new(Asks::SearchStore).with_options(set, args.name(), args.from(3))?,
+    };
+    let Some(count) = query.count.filter(|_| !query.any) else { return Ok(false) };
+    let found = Query { count: Some(count.saturating_add(1)), ..query }.find(set);
+    Ok(matches!(found.get(count - 1..), Some([last, next]) if last.distance == next.distance))
+}
+
 fn geosearch(keys: &Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
     let set = keys.get::<SortedSet>(args.at(1))?;
     Query::new(Asks::Search).with_options(set, args.name(), args.from(2))?.show(set, reply)

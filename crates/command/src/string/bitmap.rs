@@ -445,6 +445,15 @@ fn operations(args: Args<'_>) -> Result<Vec<Operation>, CommandError> {
     Ok(operations)
 }
 
+/// Whether a BITFIELD saturates a number that is so far below its field's maximum that Redis's subtraction overflows.
+pub(crate) fn saturates_near_minimum(args: Args<'_>) -> bool {
+    operations(args).unwrap_or_default().iter().any(|Operation { action, overflow, field, .. }| {
+        let most = (field.mask() >> 1) as i64;
+        let overflows = matches!(action, Action::Set(number) if most.checked_sub(*number).is_none());
+        overflows && field.signed && field.bits < 64 && matches!(overflow, Overflow::Saturate)
+    })
+}
+
 fn bitfield_ro(keys: &Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
     let operations = operations(args)?;
     if operations.iter().any(|operation| !matches!(operation.action, Action::Get)) {

@@ -103,6 +103,19 @@ pub enum Item {
     Functions(Vec<u8>),
 }
 
+/// The server that has written a file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Author {
+    /// Redis of this major version.
+    Redis(u16),
+    /// Any Valkey.
+    Valkey,
+}
+
+fn redis(version: &[u8]) -> Option<Author> {
+    str::from_utf8(version).ok()?.split('.').next()?.parse().ok().map(Author::Redis)
+}
+
 /// Reads a file.
 pub struct Reader<R> {
     from: Summed<BufReader<R>>,
@@ -111,6 +124,7 @@ pub struct Reader<R> {
     database: u64,
     skims: bool,
     is_before_format_6: bool,
+    author: Option<Author>,
 }
 
 impl<R: Read> Reader<R> {
@@ -136,6 +150,7 @@ impl<R: Read> Reader<R> {
                 database: 0,
                 skims: false,
                 is_before_format_6: false,
+                author: head.starts_with(b"VALKEY").then_some(Author::Valkey),
             }),
         }
     }
@@ -148,6 +163,11 @@ impl<R: Read> Reader<R> {
     /// Whether the remarks so far show a slotcast of a format before 6.
     pub fn is_before_format_6(&self) -> bool {
         self.is_before_format_6
+    }
+
+    /// Who has written the file, if its remarks so far tell.
+    pub fn author(&self) -> Option<Author> {
+        self.author
     }
 
     /// Bytes that were read.
@@ -198,6 +218,8 @@ impl<R: Read> Reader<R> {
                     (name, _) if name == RELEASE.as_bytes() => self.is_before_format_6 = true,
                     (name, _) if name == FORMAT.as_bytes() => self.is_before_format_6 = false,
                     (name, value) if name == stream_extension::NAME => extension = Some(value),
+                    (name, _) if name == b"valkey-ver" => self.author = Some(Author::Valkey),
+                    (name, version) if name == b"redis-ver" => self.author = self.author.or(redis(&version)),
                     _ => {}
                 },
                 FUNCTIONS => return Ok(Some(Item::Functions(read_string(from)?))),

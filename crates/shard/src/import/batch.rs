@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use slotcast_command::argument::is_word;
+use slotcast_command::dialect::resolve;
 use slotcast_command::error::{CommandError, Outcome};
 use slotcast_command::execute::{execute_imported, refusal};
 use slotcast_command::implied_read::implied_read;
@@ -15,20 +16,24 @@ use slotcast_command::table;
 use slotcast_keyspace::journal::entry::Entry;
 use slotcast_keyspace::journal::unit::note;
 use slotcast_keyspace::locked::{FETCHED, Locked, Needs};
+use slotcast_keyspace::refusals::Refusals;
 use slotcast_tracking::slots::Slots;
-use slotcast_wire::args::Args;
+use slotcast_wire::args::{Args, OwnedArgs};
 use slotcast_wire::reply::{Proto, Reply};
 use slotcast_wire::request::{Limits, Parsed, Request, RequestParser};
 use slotcast_wire::slot::SLOTS;
 use smallvec::SmallVec;
 
 use crate::asker::Occasion;
+use crate::import::directive::{self, Checks, Directives};
 use crate::unit::{Resolved, seed_of};
 
 /// A batch with more slots locks all of them, which costs less than to search among the locked ones for each key.
 const MAX_LISTED_SLOTS: usize = 1024;
 /// Bytes of a command's name, of its key and of its error that a failure quotes.
 const QUOTED_BYTES: usize = 128;
+/// What follows the failure of a write that meant something else at its source.
+const BY_VALUE: &str = "A new import with --by-scan copies values instead";
 
 /// One request.
 struct Write<'a> {
@@ -38,6 +43,7 @@ struct Write<'a> {
     /// They begin with the request.
     bytes: &'a [u8],
     database: u32,
+    checks: Checks,
 }
 
 impl Write<'_> {
@@ -57,6 +63,7 @@ pub struct Batch<'a> {
     slots: BTreeMap<u32, Slots>,
     /// A request may come to any key of any database.
     needs_everything: bool,
+    directives: Directives,
 }
 
 impl<'a> Batch<'a> {
@@ -77,9 +84,11 @@ impl<'a> Batch<'a> {
                 None if is_word(args.name(), "select") && args.len() == 2 => {
                     batch.selected = database(args.at(1), count).map_err(failed)?;
                 }
+                None if Directives::include(args.name()) => batch.directives.read(args).map_err(failed)?,
                 row => {
                     let command = batch.admit(row, args).map_err(failed)?;
-                    batch.writes.push(Write { command, request, bytes, database: batch.selected });
+                    let checks = std::mem::take(&mut batch.directives.checks);
+                    batch.writes.push(Write { command, request, bytes, database: batch.selected, checks });
                 }
             }
             bytes = &bytes[length..];
@@ -119,6 +128,12 @@ impl<'a> Batch<'a> {
             Needs::Slots(several) => several.iter().for_each(|slot| slots.insert(*slot)),
             _ => self.needs_everything = true,
         }
+    }
+
+    /// The version that a replica must know in order to apply the batch.
+    pub fn version(&self) -> u16 {
+        let writes = self.writes.iter().filter_map(|write| Some(write.command?.version_of(write.args())));
+        writes.chain(self.directives.are_used.then_some(directive::SINCE)).max().unwrap_or(0)
     }
 
     /// Whether the shard `owns` the slots of all keys. An error names one that it does not.
@@ -162,7 +177,13 @@ impl<'a> Batch<'a> {
     }
 
     /// Executes the requests up to the first that fails. `held` has what [`Batch::needs`] asks for, and is reordered.
-    pub(super) fn execute(&self, held: &mut [Locked<'_>], occasion: Occasion) -> Result<(), String> {
+    pub(super) fn execute(
+        &self,
+        held: &mut [Locked<'_>],
+        occasion: Occasion,
+        refusals: &mut Refusals,
+    ) -> Result<(), String> {
+        refusals.merge(&self.directives.refusals);
         let mut reply = Vec::new();
         for (nth, write) in self.writes.iter().enumerate() {
             let (args, involved) = (write.args(), self.involved(write, held));
@@ -180,6 +201,11 @@ impl<'a> Batch<'a> {
                 locked.set_now(moment);
                 locked.reseed(seed_of(occasion.seed, nth));
             }
+            let checked =
+                involved.first().map_or(Ok(None), |keys| write.checks.run(command, args, keys, refusals));
+            let translated =
+                checked.map_err(|why| format!("{}. {BY_VALUE}", failure(args, why.0.as_bytes())))?;
+            let (command, args) = resolve(command, args, translated.as_ref().map(OwnedArgs::as_args));
             if let Some((read, words)) = implied_read(command, args, involved) {
                 execute_imported(read, involved, words.as_args(), &mut Reply::new(&mut reply, Proto::Resp2));
             }

@@ -6,13 +6,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use slotcast_base::time::Millis;
 use slotcast_command::error::CommandError;
 use slotcast_command::import::{Action, Advance, MAX_POSITION, MAX_SOURCE_NAME};
 use slotcast_keyspace::import::{ImportState, ImportStatus, SourceProgress};
 use slotcast_keyspace::journal::entry::Entry;
 use slotcast_keyspace::journal::unit::{commit, note, note_functions};
 use slotcast_keyspace::locked::{Locked, Needs};
+use slotcast_keyspace::refusals;
 use slotcast_keyspace::snapshot::cut::MAX_CHUNK;
 use slotcast_wire::reply::Reply;
 use slotcast_wire::slot::SLOTS;
@@ -20,6 +20,7 @@ use slotcast_wire::slot::SLOTS;
 use crate::Shard;
 use crate::asker::{Held, Occasion};
 use crate::import::batch::{Batch, flush_slots};
+use crate::import::directive;
 use crate::unit::Resolved;
 
 /// Sources of one import; a batch of a further one is refused.
@@ -28,8 +29,13 @@ const MAX_SOURCES: usize = 256;
 const MAX_LIBRARY_NAMES: usize = 8 << 10;
 
 // A snapshot has one chunk for the status. The margins are for numbers, lengths, the id and the error.
-const _: () =
-    assert!(MAX_SOURCES * (MAX_SOURCE_NAME + MAX_POSITION + 48) + 2 * MAX_LIBRARY_NAMES + 2048 <= MAX_CHUNK);
+const _: () = assert!(
+    MAX_SOURCES * (MAX_SOURCE_NAME + MAX_POSITION + 48)
+        + 2 * MAX_LIBRARY_NAMES
+        + refusals::MAX_ENCODED
+        + 2048
+        <= MAX_CHUNK
+);
 
 /// Why a request has no regular reply.
 enum Stop {
@@ -51,7 +57,7 @@ impl Shard {
         let outcome = match Action::parse(command, args) {
             Err(CommandError(text)) => Err(Stop::Error(text.into())),
             Ok(Action::Status) => {
-                write_status(&status, occasion.now, reply);
+                write_status(&status, occasion, reply);
                 Ok(())
             }
             Ok(Action::Begin(id)) => self.begin_import(status, id, occasion).map(|()| reply.ok()),
@@ -138,7 +144,7 @@ impl Shard {
         if let Ok(batch) = &batch {
             held = self.hold(&batch.needs(self.filled()), occasion)?;
         }
-        let outcome = match batch.and_then(|batch| batch.execute(&mut held, occasion)) {
+        let outcome = match batch.and_then(|batch| batch.execute(&mut held, occasion, &mut status.refusals)) {
             Ok(()) => {
                 let progress = SourceProgress { applied_at: occasion.now, ..advance.progress.clone() };
                 status.sources.insert(advance.source.into(), progress);
@@ -247,8 +253,10 @@ fn broken(status: &ImportStatus) -> Stop {
     Stop::Error(format!("IMPORTBROKEN {}", status.error))
 }
 
-fn write_status(status: &ImportStatus, now: Millis, reply: &mut Reply<'_>) {
-    reply.map(4);
+fn write_status(status: &ImportStatus, occasion: Occasion, reply: &mut Reply<'_>) {
+    // An empty list would claim that writes were judged, which needs the directives.
+    let has_refusals = occasion.rules >= directive::SINCE;
+    reply.map(4 + usize::from(has_refusals));
     for text in ["state", status.state.name(), "id", &status.id, "error", &status.error, "sources"] {
         reply.bulk(text.as_bytes());
     }
@@ -258,8 +266,20 @@ fn write_status(status: &ImportStatus, now: Millis, reply: &mut Reply<'_>) {
         reply.bulk(name);
         reply.bulk(&source.position);
         reply.bulk(source.phase().as_bytes());
-        for number in [source.done, source.total, source.lag, now.saturating_sub(source.applied_at)] {
+        for number in [source.done, source.total, source.lag, occasion.now.saturating_sub(source.applied_at)]
+        {
             reply.integer(number as i64);
+        }
+    }
+    if has_refusals {
+        reply.bulk(b"refusals");
+        reply.array(status.refusals.iter().len());
+        for (kind, refused) in status.refusals.iter() {
+            reply.array(4);
+            reply.bulk(kind);
+            reply.integer(refused.count as i64);
+            reply.integer(refused.need as i64);
+            reply.bulk(&refused.example);
         }
     }
 }

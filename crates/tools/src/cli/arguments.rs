@@ -43,6 +43,7 @@ pub fn subcommands() -> Vec<Command> {
     let restore = client("restore", "Bring a backup into a running cluster or node")
         .args([folder.help("A backup, or a folder of RDB files or append-only files"), url, no_users])
         .arg(switch("replace", "Give keys, functions and users that exist the backup's values"))
+        .arg(switch("strict", "Fail if the target has not kept every key, as when it evicts"))
         .arg(
             switch("all-users", "Replace all users, also `default` and the one that logs in here")
                 .conflicts_with("no-users"),
@@ -97,6 +98,8 @@ fn follow() -> Command {
             switch("overwrite", "With --by-scan into a Redis: replace or remove the keys that it has").requires("by-scan"),
             option("spool-dir", "DIR", "Where the source's stream waits for the target [default: $TMPDIR, or /tmp]")
                 .value_parser(value_parser!(PathBuf)),
+            switch("strict", "Fail, and leave the import open, if the target would refuse what the source's clients send")
+                .conflicts_with_all(["verify", "abort"]),
             switch("users", "Set the source's ACL users at the target, except `default` and the one that logs in there")
                 .conflicts_with_all(["verify", "abort", "source-lost"]),
         ])
@@ -239,6 +242,7 @@ pub fn follow_options(matches: &ArgMatches) -> Result<Follow, String> {
         by_scan,
         spool_dir,
         users,
+        is_strict: matches.get_flag("strict"),
     })
 }
 

@@ -1,8 +1,9 @@
 //! `slotcast follow SOURCE URL`: checks, begins or resumes an import, or verifies, finishes or aborts it.
 
 use std::path::PathBuf;
-use std::sync::atomic::AtomicBool;
+use std::sync::Arc;
 
+use crate::cli::outlook::Outlook;
 use crate::cli::output::say;
 use crate::cli::users::{self, Users, Wanted};
 use crate::client::nodes::Nodes;
@@ -42,6 +43,7 @@ pub struct Follow {
     pub by_scan: Option<by_scan::Options>,
     pub spool_dir: PathBuf,
     pub users: Wanted,
+    pub is_strict: bool,
 }
 
 impl Follow {
@@ -67,6 +69,10 @@ impl Follow {
 
     fn source(&self) -> Result<Source, String> {
         Source::discover(self.source.clone(), &self.sentinel)
+    }
+
+    fn outlook(&self) -> Outlook {
+        Outlook { is_strict: self.is_strict, is_by_scan: self.by_scan.is_some() }
     }
 
     fn target_nodes(&self) -> Result<Nodes, String> {
@@ -109,6 +115,7 @@ impl Follow {
             .extend(resumed.as_ref().and_then(|id| id.check_source(&source, is_by_scan, statuses).err()));
         let start = if resumed.is_some() { Start::Resumed } else { Start::New(statuses.len()) };
         self.check(&source, start, &mut findings);
+        self.outlook().check(&source, &mut importer, resumed.is_some(), &mut findings)?;
         if let Some(options) = &self.by_scan {
             findings.refusals.extend(
                 by_scan::check(source.nodes()?, self.target_nodes()?, options, &|line| say(line)).err(),
@@ -134,8 +141,10 @@ impl Follow {
         if is_by_scan {
             by_scan::follow(source.nodes()?, self.target_nodes()?)?;
         } else {
-            let (progress, never) = (Progress::new(source.masters().len()), AtomicBool::new(false));
-            psync::follow(&source, importer.target(), &id.0, &self.spool_dir, &progress, &never)?;
+            let progress = Arc::new(Progress::new(source.masters().len()));
+            self.outlook().during(&importer, &progress, |stop| {
+                psync::follow(&source, importer.target(), &id.0, &self.spool_dir, &progress, stop)
+            })?;
         }
         match Standing::of(&importer.statuses()?) {
             Standing::Ended(ended) if ended == id => {}
@@ -160,6 +169,7 @@ impl Follow {
             Standing::Ended(id) => say(format_args!("the import from {} was finished earlier", id.source())),
             Standing::Ending(id) => cutover::end(&mut importer, &id)?,
             Standing::Open(id) if self.action == Action::FinishWithoutSource => {
+                self.outlook().approve(None, &mut importer)?;
                 let warning =
                     cutover::finish_without_source(&mut importer, &id, self.source().ok().as_ref())?;
                 say(format_args!("warning: {warning}"));
@@ -168,12 +178,14 @@ impl Follow {
                 let source = self.source().map_err(|why| cutover::unreachable(&why))?;
                 id.check_source(&source, self.by_scan.is_some(), statuses)?;
                 cutover::check_not_paused(&source)?;
+                let approve = |importer: &mut Importer| self.outlook().approve(Some(&source), importer);
                 if id.is_by_scan() {
+                    approve(&mut importer)?;
                     by_scan::finish(source.nodes()?, self.target_nodes()?, &|line| say(line))?;
                 } else {
                     let progress = &Progress::new(source.masters().len());
                     Cutover { source: &source, id: &id, spool_dir: &self.spool_dir, progress }
-                        .finish(&mut importer)?;
+                        .finish(&mut importer, approve)?;
                 }
             }
             other => return Err(other.advice()),
@@ -198,6 +210,11 @@ impl Follow {
 
     /// The way back, to a server that has no IMPORT.
     fn without_import(&self, options: &by_scan::Options) -> Result<(), String> {
+        if self.is_strict {
+            return Err(
+                "--strict judges only what a slotcast would refuse; leave it out for this target".into()
+            );
+        }
         let (target, print) = (self.target_nodes()?, |line: &str| say(line));
         let (source, users) = (|| self.source()?.nodes(), self.source_users()?);
         if matches!(self.action, Action::Follow | Action::Check | Action::Finish) {

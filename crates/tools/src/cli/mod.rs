@@ -8,6 +8,7 @@ mod arguments;
 mod backup;
 mod check;
 mod follow;
+mod outlook;
 mod output;
 mod restore;
 mod scan;
@@ -75,7 +76,14 @@ fn execute(name: &str, matches: &ArgMatches) -> Result<u8, String> {
         }
         "restore" => {
             let (replace, users) = (matches.get_flag("replace"), arguments::users_wanted(matches));
-            restore::run(folder(matches, "DIR")?, target(matches)?, replace, users).map(|()| 0)
+            restore::run(
+                folder(matches, "DIR")?,
+                target(matches)?,
+                replace,
+                users,
+                matches.get_flag("strict"),
+            )
+            .map(|()| 0)
         }
         "follow" => arguments::follow_options(matches)?.run(),
         "cluster" => trial::run(matches),

@@ -11,7 +11,13 @@ use crate::import;
 use crate::import::tally::Tally;
 
 /// Does it, and prints what was restored and what was kept.
-pub fn run(folder: &Path, target: Target, replace: bool, wanted: Wanted) -> Result<(), String> {
+pub fn run(
+    folder: &Path,
+    target: Target,
+    replace: bool,
+    wanted: Wanted,
+    is_strict: bool,
+) -> Result<(), String> {
     let backup = archive::open(folder)?;
     let users = backup.users.as_deref().filter(|_| wanted != Wanted::None).map(users::read).transpose()?;
     let files = backup.check()?;
@@ -26,7 +32,7 @@ pub fn run(folder: &Path, target: Target, replace: bool, wanted: Wanted) -> Resu
         say(format_args!("{restored} users restored"));
         kept.iter().for_each(say);
     }
-    sent.completeness()
+    sent.completeness(is_strict)
 }
 
 fn report(what: &str, Tally { restored, kept, expired, gone }: Tally) {

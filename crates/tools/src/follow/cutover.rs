@@ -138,8 +138,12 @@ pub struct Cutover<'a> {
 }
 
 impl Cutover<'_> {
-    /// Ends the import once the source is quiet and every shard has all of it.
-    pub fn finish(&self, importer: &mut Importer) -> Result<(), String> {
+    /// Ends the import once the source is quiet and every shard has all of it, unless `approve` then fails.
+    pub fn finish(
+        &self,
+        importer: &mut Importer,
+        approve: impl FnOnce(&mut Importer) -> Result<(), String>,
+    ) -> Result<(), String> {
         let (stop, target) = (AtomicBool::new(false), importer.target().clone());
         let follow = || psync::follow(self.source, &target, &self.id.0, self.spool_dir, self.progress, &stop);
         thread::scope(|scope| {
@@ -156,7 +160,9 @@ impl Cutover<'_> {
                 Ok(())
             });
             stop.store(true, Ordering::Relaxed);
-            self.end(importer, &reached?)
+            let reached = reached?;
+            approve(importer)?;
+            self.end(importer, &reached)
         })
     }
 

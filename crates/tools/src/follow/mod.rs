@@ -5,9 +5,12 @@
 pub mod by_scan;
 pub mod compare;
 pub mod cutover;
+pub mod dialect;
 pub mod history;
+pub mod judge;
 mod keys;
 mod leaders;
+pub mod libraries;
 mod output_limit;
 pub mod preflight;
 pub mod progress;

@@ -1,9 +1,11 @@
 //! The client of the IMPORT command. Every subcommand can be repeated, so each call is retried through the target's failovers.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use redis_protocol::resp2::types::OwnedFrame;
 use slotcast_keyspace::rdb::dialect::Dialect;
+use slotcast_keyspace::refusals::Refusals;
 use slotcast_wire::args::OwnedArgs;
 
 use crate::client::dialect;
@@ -159,6 +161,8 @@ pub struct Status {
     pub error: String,
     /// Those that have sent a batch.
     pub sources: Vec<SourceStatus>,
+    /// `None`: some node is of format 6, which knows neither these nor the directives of a batch.
+    pub refusals: Option<Refusals>,
 }
 
 impl Status {
@@ -256,6 +260,21 @@ impl Importer {
         Ok(bytes(&self.ask("APPLY", shard, &words)?).to_vec())
     }
 
+    /// The first shard's leader's reply to a request without keys.
+    pub fn command(&mut self, words: &[&str]) -> Result<OwnedFrame, Failure> {
+        self.leaders.request(0, OwnedArgs::from_iter(words).encoded())
+    }
+
+    /// The settings of that node whose names match; none if it refuses to tell them.
+    pub fn settings(&mut self, patterns: &[&str]) -> Result<BTreeMap<String, String>, ImportError> {
+        let reply = match self.command(&[&["CONFIG", "GET"], patterns].concat()) {
+            Err(Failure::Lasting(_)) => OwnedFrame::Null,
+            reply => reply?,
+        };
+        let text = |word| printable(bytes(word));
+        Ok(elements(&reply).chunks_exact(2).map(|pair| (text(&pair[0]), text(&pair[1]))).collect())
+    }
+
     /// A node closes the connection of a request that is too long, which would look like a failover.
     fn check_length(&mut self, shard: usize, length: usize) -> Result<(), ImportError> {
         if length <= ARGUMENT_BYTES + EXCESS_BYTES {
@@ -315,7 +334,17 @@ fn read_status(reply: &OwnedFrame) -> Option<Status> {
         id: printable(bytes(value("id")?)),
         error: printable(bytes(value("error")?)),
         sources,
+        refusals: value("refusals").and_then(read_refusals),
     })
+}
+
+fn read_refusals(reply: &OwnedFrame) -> Option<Refusals> {
+    let mut refusals = Refusals::default();
+    for entry in elements(reply) {
+        let [kind, count, need, example, ..] = elements(entry) else { return None };
+        refusals.add(bytes(kind), number(count)?, number(need)?, || bytes(example).into());
+    }
+    Some(refusals)
 }
 
 fn read_source(reply: &OwnedFrame) -> Option<SourceStatus> {

@@ -7,20 +7,18 @@ use std::path::Path;
 use std::sync::Arc;
 
 use slotcast_base::time::Millis;
+use slotcast_command::dialect::origin::Origin;
 use slotcast_keyspace::Keyspace;
 use slotcast_keyspace::effect::Nobody;
 use slotcast_keyspace::locked::{Locked, Needs};
 use slotcast_keyspace::memory::record::Record;
-use slotcast_keyspace::rdb::file::{Item, Key, Reader};
+use slotcast_keyspace::rdb::file::{Author, Item, Key, Reader};
 use slotcast_wire::slot::{SLOTS, slot_of};
 use tracing::warn;
 
 use crate::import::aof::commands::{Commands, Next};
 use crate::import::aof::replay::Replay;
 use crate::import::source::Source;
-
-/// What to do about commands that cannot be replayed. A rewrite leaves only values, which need no command.
-const REWRITE: &str = "Run BGREWRITEAOF or BGSAVE on the server that wrote it, and load the result";
 
 /// Whether a file has commands from this byte on.
 pub fn has_commands_at(file: &File, position: u64) -> bool {
@@ -49,11 +47,13 @@ impl Loader<'_> {
     /// Loads all files; returns how many keys had expired. An error names the file and the byte.
     pub fn load(&self, source: &Source) -> Result<u64, String> {
         let (mut expired, mut before) = (0, 0);
+        // Only the first file names its writer.
+        let mut origin = Origin::Unknown;
         for (number, path) in (1..).zip(&source.files) {
             let progress = &move |bytes: u64| (self.progress)(before + bytes);
             let allows_truncation = self.allows_truncation && number == source.files.len();
             let loader = Loader { progress, allows_truncation, ..*self };
-            let loaded = loader.file(path, source.is_append_only());
+            let loaded = loader.file(path, source, &mut origin);
             expired += loaded.map_err(|why| format!("{} cannot be loaded: {why}", path.display()))?;
             before += Source::file(path).bytes();
         }
@@ -63,22 +63,34 @@ impl Loader<'_> {
         Ok(expired)
     }
 
-    fn file(&self, path: &Path, may_be_empty: bool) -> Result<u64, String> {
+    fn file(&self, path: &Path, source: &Source, origin: &mut Origin) -> Result<u64, String> {
+        let may_be_empty = source.is_append_only();
+        let replay = |origin| {
+            Replay::new(self.first, self.databases, self.now).with_dialect(origin, source.filters.clone())
+        };
         let file = File::open(path).map_err(|error| error.to_string())?;
         // Looked at without seeking, as it may be a pipe.
         let mut from = BufReader::new(&file);
         match from.fill_buf().map_err(|error| error.to_string())?.first() {
             None if may_be_empty => return Ok(0),
-            Some(b'*' | b'#') if !self.is_dump => return self.commands(from, 0, path).map(|()| 0),
+            Some(b'*' | b'#') if !self.is_dump => {
+                return self.commands(from, 0, path, replay(*origin)).map(|()| 0);
+            }
             _ => {}
         }
         let mut reader = Reader::new(from).map_err(|why| why.to_string())?;
         let expired = self.values(&mut reader).map_err(|why| format!("byte {}: {why}", reader.position()))?;
         let end = reader.position();
+        *origin = match reader.author() {
+            Some(Author::Redis(8..)) => Origin::Redis8,
+            Some(Author::Redis(_)) => Origin::Redis7,
+            Some(Author::Valkey) => Origin::Valkey,
+            None => Origin::Unknown,
+        };
         // Redis too ignores what follows a dump.
         if may_be_empty || !self.is_dump && has_commands_at(&file, end) {
             (&file).seek(SeekFrom::Start(end)).map_err(|error| error.to_string())?;
-            self.commands(&file, end, path)?;
+            self.commands(&file, end, path, replay(*origin))?;
         }
         Ok(expired)
     }
@@ -122,16 +134,21 @@ impl Loader<'_> {
         Ok(())
     }
 
-    fn commands(&self, from: impl Read, offset: u64, path: &Path) -> Result<(), String> {
+    fn commands(
+        &self,
+        from: impl Read,
+        offset: u64,
+        path: &Path,
+        mut replay: Replay<'_>,
+    ) -> Result<(), String> {
         let mut commands = Commands::new(from, offset);
-        let mut replay = Replay::new(self.first, self.databases, self.now);
         // The end of the last command or transaction that is complete.
         let mut intact = offset;
         let is_whole = loop {
             let position = commands.position();
             match commands.read() {
                 Ok(Next::Command(args)) => {
-                    replay.take(args).map_err(|why| format!("byte {position}: {why}. {REWRITE}"))?;
+                    replay.take(args).map_err(|why| format!("byte {position}: {why}"))?;
                 }
                 Ok(Next::End) => break !replay.is_in_transaction(),
                 Ok(Next::Truncated) => break false,

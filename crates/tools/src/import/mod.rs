@@ -7,6 +7,7 @@
 
 pub mod aof;
 pub mod checked;
+pub mod filter_defaults;
 pub mod load;
 pub mod progress;
 pub mod propagated;
@@ -42,6 +43,8 @@ pub struct Import {
     pub target: Target,
     /// Keys and libraries that are there already get the files' values.
     pub replace: bool,
+    /// Keys that are gone by the end are a failure.
+    pub is_strict: bool,
 }
 
 /// An import that has come to the end of its files.
@@ -51,14 +54,25 @@ pub struct Report {
     /// What became of the libraries of functions.
     pub libraries: Tally,
     refusals: Vec<String>,
+    /// Whether the target has told which keys it still has.
+    is_recounted: bool,
 }
 
 impl Report {
-    /// An error that names the refused keys, if there are any.
-    pub fn completeness(&self) -> Result<(), String> {
-        match self.refusals.len() {
-            0 => Ok(()),
-            count => Err(format!("{count} keys were refused:\n{}", self.refusals.join("\n"))),
+    /// An error that names the refused keys, if there are any. With `is_strict`, keys that may be gone are one too.
+    pub fn completeness(&self, is_strict: bool) -> Result<(), String> {
+        if !self.refusals.is_empty() {
+            return Err(format!("{} keys were refused:\n{}", self.refusals.len(), self.refusals.join("\n")));
+        }
+        match self.keys.gone {
+            1.. if is_strict => Err(format!(
+                "--strict: {} keys were evicted or removed; raise the target's maxmemory, and run this again",
+                self.keys.gone
+            )),
+            _ if is_strict && !self.is_recounted => {
+                Err("--strict: it is not known whether the target has kept every key".into())
+            }
+            _ => Ok(()),
         }
     }
 }
@@ -68,7 +82,7 @@ impl Import {
     pub fn run(&self) -> Result<(Tally, Tally), String> {
         let files = Checked::all(&self.sources)?;
         let report = send(&files, &mut Nodes::ask(self.target.clone())?, self.replace)?;
-        report.completeness().map(|()| (report.keys, report.libraries))
+        report.completeness(self.is_strict).map(|()| (report.keys, report.libraries))
     }
 }
 
@@ -80,15 +94,15 @@ pub fn send(files: &[Checked], nodes: &mut Nodes, replace: bool) -> Result<Repor
     }
     let begun = Instant::now();
     let libraries = send_libraries(files, nodes, replace)?;
-    let (keys, refusals) = send_keys(files, nodes, replace)?;
-    let (Tally { restored, kept, expired, gone }, seconds) = (keys, begun.elapsed().as_secs_f32());
+    let report = Report { libraries, ..send_keys(files, nodes, replace)? };
+    let (Tally { restored, kept, expired, gone }, seconds) = (report.keys, begun.elapsed().as_secs_f32());
     info!(restored, kept, expired, gone, seconds, "done; kept are keys that were there already");
     if gone > 0 {
         warn!(
             "{gone} keys were sent but are gone: evicted because maxmemory is too low for them, or removed by a client"
         );
     }
-    Ok(Report { keys, libraries, refusals })
+    Ok(report)
 }
 
 /// Makes sure, before anything changes, that the servers have all databases that are needed.
@@ -146,8 +160,8 @@ fn send_libraries(files: &[Checked], nodes: &mut Nodes, replace: bool) -> Result
     Ok(tally)
 }
 
-/// Returns the counts, and a sentence on each refused key.
-fn send_keys(files: &[Checked], nodes: &mut Nodes, replace: bool) -> Result<(Tally, Vec<String>), String> {
+/// The report counts no libraries.
+fn send_keys(files: &[Checked], nodes: &mut Nodes, replace: bool) -> Result<Report, String> {
     let (total, database) = (files.iter().map(Checked::keys).sum(), nodes.target.database);
     let (bar, mut told) = (progress::keys("sending", total), Instant::now());
     let mut sender = Sender::new(nodes, replace);
@@ -165,13 +179,15 @@ fn send_keys(files: &[Checked], nodes: &mut Nodes, replace: bool) -> Result<(Tal
     drop(bar);
     let Sender { mut tally, restored, refusals, .. } = sender;
     tally.expired += files.iter().map(|file| file.expired).sum::<u64>();
+    let mut is_recounted = true;
     if tally.restored > 0 {
         match recount(nodes, files, database, &restored, tally) {
             Ok(counted) => tally = counted,
             Err(why) => {
+                is_recounted = false;
                 warn!("the keys are counted as they were sent, and some may have been evicted since: {why}")
             }
         }
     }
-    Ok((tally, refusals))
+    Ok(Report { keys: tally, libraries: Tally::default(), refusals, is_recounted })
 }

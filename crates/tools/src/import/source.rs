@@ -3,7 +3,10 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use slotcast_config::Config;
+
 use crate::import::aof::manifest;
+use crate::import::filter_defaults::FilterDefaults;
 
 /// Files that together hold one server's keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -12,12 +15,22 @@ pub struct Source {
     pub path: PathBuf,
     /// In the order in which they are loaded.
     pub files: Vec<PathBuf>,
+    /// The server's settings for new filters, which its files do not record.
+    pub filters: FilterDefaults,
 }
 
 impl Source {
     /// One file as it is, whatever its name.
     pub fn file(path: &Path) -> Self {
-        Self { path: path.to_owned(), files: vec![path.to_owned()] }
+        Self { path: path.to_owned(), files: vec![path.to_owned()], filters: FilterDefaults::default() }
+    }
+
+    /// The same files, as written by a Redis with this configuration.
+    pub fn written_with(&self, config: &Config) -> Self {
+        Self {
+            filters: FilterDefaults::new(|name| config.module_settings.get(name).cloned()),
+            ..self.clone()
+        }
     }
 
     /// What a user means by a path. A folder must hold exactly one source.
@@ -36,6 +49,7 @@ impl Source {
                 true => Ok(vec![Self {
                     path: path.to_owned(),
                     files: manifest::files(path).map_err(|why| refused(&why))?,
+                    filters: FilterDefaults::default(),
                 }]),
                 false => Ok(vec![Self::file(path)]),
             };

@@ -12,3 +12,4 @@ mod pattern;
 pub mod query;
 mod scanner;
 mod syntax;
+pub(super) mod valkey;

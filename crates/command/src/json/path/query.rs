@@ -20,7 +20,7 @@ use crate::json::semantics::Semantics;
 pub struct Path<'a> {
     text: &'a str,
     semantics: Semantics,
-    selectors: Selectors<'a>,
+    pub(super) selectors: Selectors<'a>,
 }
 
 impl<'a> Path<'a> {

@@ -7,9 +7,10 @@ use redis_protocol::resp2::types::OwnedFrame;
 
 use crate::client::connection::{Connection, PATIENCE};
 use crate::client::nodes::Nodes;
-use crate::client::reply::{bytes, elements, field, lines, number, part};
+use crate::client::reply::{field, number};
 use crate::client::server_error::ErrorKind;
 use crate::client::target::{Address, Target};
+use crate::follow::preflight::commands;
 use crate::follow::preflight::findings::Findings;
 use crate::follow::preflight::room::Estimate;
 use crate::follow::preflight::server::{Server, sum};
@@ -102,7 +103,6 @@ pub fn check(
     let capacity =
         limit.map(|limit| capacity(limit, nodes.unwrap_or(1), replicas.unwrap_or(1), shards as u64));
     check_memory(needed, capacity, findings);
-    check_commands(masters, leader, findings);
 }
 
 fn check_databases(masters: &[Server], leader: &mut Server, shards: usize, findings: &mut Findings) {
@@ -155,35 +155,9 @@ fn check_memory(needed: &Estimate, capacity: Option<u64>, findings: &mut Finding
     }
 }
 
-/// The commands that the source has run since its statistics were reset.
-fn used_commands(masters: &[Server]) -> BTreeSet<String> {
-    let counts = masters.iter().flat_map(|master| lines(&master.report, "cmdstat_"));
-    counts
-        .filter(|(_, line)| part::<u64>(line, "calls") > part(line, "failed_calls"))
-        .map(|(name, _)| name.to_lowercase())
-        .collect()
-}
-
-fn check_commands(masters: &mut [Server], leader: &mut Server, findings: &mut Findings) {
-    let used = used_commands(masters);
-    let Some(master) = masters.first_mut().filter(|_| !used.is_empty()) else { return };
-    let words = Vec::from_iter(["COMMAND", "INFO"].into_iter().chain(used.iter().map(String::as_str)));
-    let (Ok(theirs), Ok(ours)) = (master.node.attempt(&words), leader.node.attempt(&words)) else { return };
-    let is_write = |entry: &OwnedFrame| {
-        elements(entry).get(2).is_some_and(|flags| elements(flags).iter().any(|flag| bytes(flag) == b"write"))
-    };
-    let entries = used.iter().zip(elements(&theirs).iter().zip(elements(&ours)));
-    let lacking = entries.filter(|(_, (theirs, ours))| is_write(theirs) && elements(ours).is_empty());
-    let names = Vec::from_iter(lacking.map(|(name, _)| name.to_uppercase())).join(", ");
-    if !names.is_empty() {
-        let cause = format!("the source has run {names}, which the target lacks");
-        findings.warn(&cause, "the next one may stop the import, so take them out of the application first");
-    }
-}
-
 /// For a source whose clients need not keep to one slot, and a target with several shards.
 pub fn check_keys_together(masters: &[Server], findings: &mut Findings) {
-    let used = used_commands(masters);
+    let used = BTreeSet::from_iter(masters.iter().flat_map(|master| commands::used(&master.report)));
     let names =
         Vec::from_iter(ACROSS_KEYS.split(' ').filter(|name| used.contains(*name))).join(", ").to_uppercase();
     if !names.is_empty() {

@@ -1,5 +1,6 @@
 //! The checks before an import writes anything. They only read, on both sides.
 
+pub mod commands;
 mod cost;
 pub mod findings;
 mod fit;

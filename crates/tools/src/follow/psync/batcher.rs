@@ -1,8 +1,10 @@
 //! Turns a master's commands into each shard's chunks: follows SELECT and MULTI, and leaves out what a shard has already.
 
+use slotcast_keyspace::refusals::Refusals;
 use slotcast_wire::args::Args;
 use slotcast_wire::number::parse_i64;
 
+use crate::follow::judge::Judge;
 use crate::follow::psync::outbox::{Chunk, Outbox};
 use crate::follow::psync::position::Point;
 use crate::follow::rewrite::requests::Requests;
@@ -14,6 +16,8 @@ const CHUNK_BYTES: usize = 240 << 10;
 const WHOLE_COMMAND_BYTES: usize = 1 << 20;
 /// The commands of a stream that change no key. A failover may lose them.
 const NO_WRITES: [&str; 7] = ["PING", "PUBLISH", "SPUBLISH", "REPLCONF", "SELECT", "MULTI", "EXEC"];
+const SHARED_LIBRARIES: &str =
+    "it applies to the whole target, so --finish refuses if another master keeps what it has removed";
 
 /// Requests that the outbox does not have yet.
 pub struct Pending<'a> {
@@ -21,12 +25,19 @@ pub struct Pending<'a> {
     /// Each shard's, and the database of the last.
     shards: Vec<(Requests, u64)>,
     bytes: usize,
+    /// What the judge has found in the same commands. The first shard stores it.
+    refusals: Refusals,
 }
 
 impl<'a> Pending<'a> {
     /// None yet, for so many shards.
     pub fn new(outbox: &'a Outbox, shards: usize) -> Self {
-        Self { outbox, shards: (0..shards).map(|_| Default::default()).collect(), bytes: 0 }
+        Self {
+            outbox,
+            shards: (0..shards).map(|_| Default::default()).collect(),
+            bytes: 0,
+            refusals: Refusals::default(),
+        }
     }
 
     /// Adds requests of the first copy, which may be cut anywhere.
@@ -49,6 +60,9 @@ impl<'a> Pending<'a> {
     /// Hands everything to the outbox, with the point that each shard will then be at.
     pub fn flush(&mut self, point: impl Fn(usize) -> Option<Point>) -> Result<(), String> {
         self.bytes = 0;
+        if let Some((first, _)) = self.shards.first_mut() {
+            first.push_refusals(&std::mem::take(&mut self.refusals));
+        }
         let chunks = self.shards.iter_mut().enumerate().map(|(shard, (requests, database))| Chunk {
             requests: requests.take(),
             database: *database,
@@ -77,8 +91,9 @@ pub struct Batcher<'a> {
     is_in_transaction: bool,
     /// Whether `at` has changed since the last flush.
     has_moved: bool,
-    /// Those that were met. Each is reported once.
-    caveats: Vec<&'static str>,
+    judge: Option<Judge>,
+    /// Of [`SHARED_LIBRARIES`].
+    has_warned: bool,
     /// For the caller to take and show.
     pub warnings: Vec<String>,
 }
@@ -96,7 +111,8 @@ impl<'a> Batcher<'a> {
             at,
             is_in_transaction: false,
             has_moved: true,
-            caveats: Vec::new(),
+            judge: rewriter.judge(),
+            has_warned: false,
             warnings: Vec::new(),
         })
     }
@@ -127,13 +143,21 @@ impl<'a> Batcher<'a> {
             self.is_in_transaction = is("MULTI");
         } else if !is("REPLCONF") {
             self.rewrite(args, length)?;
-            if let Some(caveat) = self.rewriter.caveat(args).filter(|caveat| !self.caveats.contains(caveat)) {
-                self.caveats.push(caveat);
-                self.warnings.push(format!("warning: {}: {caveat}. Check with --verify", label(args, 1)));
+            if self.rewriter.removes_shared_libraries(args) && !std::mem::replace(&mut self.has_warned, true)
+            {
+                self.warnings.push(format!("warning: {}: {SHARED_LIBRARIES}", label(args, 1)));
             }
         }
+        self.judge(args, length);
         self.advance(length);
         if self.pending.is_full() { self.flush() } else { Ok(()) }
+    }
+
+    /// The first shard has the counts of all commands before its start.
+    fn judge(&mut self, args: Args<'_>, length: usize) {
+        if let Some(judge) = self.judge.as_mut().filter(|_| self.at.offset >= self.starts[0].offset) {
+            judge.command(self.at.database, args, length, &mut self.pending.refusals);
+        }
     }
 
     fn rewrite(&mut self, args: Args<'_>, length: usize) -> Result<(), String> {

@@ -8,7 +8,9 @@ use parking_lot::Mutex;
 
 use crate::client::memory::Memory;
 use crate::client::target::Address;
+use crate::follow::dialect::SourceDialect;
 use crate::follow::history::History;
+use crate::follow::judge::rules::Rules;
 use crate::follow::output_limit::OutputLimit;
 use crate::follow::psync::lag::Lag;
 use crate::follow::psync::outbox::{Chunk, Outbox};
@@ -18,6 +20,7 @@ use crate::follow::psync::spool::{Spool, unusable};
 use crate::follow::psync::state::{End, Import, Session, Upstream, pause};
 use crate::follow::psync::watch::{PATIENCE, Report, report};
 use crate::follow::psync::{sender, session};
+use crate::follow::rewrite::Rewriter;
 use crate::follow::settings::{Setting, Settings};
 use crate::follow::source::Master;
 use crate::follow::target::{ImportError, Importer, State};
@@ -114,6 +117,7 @@ impl Follower<'_> {
         if !self.standby.may_work(&positions, survey.silence, &plan, self.reached) {
             return Err(End::Again("standing by until another run of the tool has stopped".into()));
         }
+        let rewriter = self.rewriter()?;
         let session = Arc::new(self.session(&survey, &plan)?);
         // Of two tools that begin at once, one gets the first shard, and the other stands by.
         if let Some(first) = survey.stored.first_mut() {
@@ -123,7 +127,8 @@ impl Follower<'_> {
         self.has_written = true;
         self.announce(&survey, &plan);
         let is_copy = matches!(plan, Plan::Copy(_));
-        let has_caught_up = session::run(self.import, &session, &self.target, &survey.stored, plan);
+        let has_caught_up =
+            session::run(self.import, &session, &self.target, &rewriter, &survey.stored, plan);
         self.copies = if has_caught_up { 0 } else { self.copies + u32::from(is_copy) };
         self.reached = Instant::now();
         match session.check() {
@@ -177,6 +182,12 @@ impl Follower<'_> {
             None => Settings::ask(&mut node),
         };
         Ok(Survey { stored, silence, lag, keys_before, address, history, backlog, keys, former_settings })
+    }
+
+    fn rewriter(&mut self) -> Result<Rewriter, End> {
+        let (_, mut node) = self.import.source.connect(self.master, PATIENCE)?;
+        let rewriter = Rewriter::new(self.target.shards().clone(), &self.master.slots, self.target.dialect());
+        Ok(rewriter.with_source(SourceDialect::ask(&mut node)?).with_rules(Rules::ask(&mut self.target)?))
     }
 
     fn session(&self, survey: &Survey, plan: &Plan) -> Result<Session, End> {

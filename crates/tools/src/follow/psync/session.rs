@@ -26,6 +26,7 @@ pub fn run(
     import: &Import<'_>,
     session: &Arc<Session>,
     target: &Importer,
+    rewriter: &Rewriter,
     stored: &[Vec<u8>],
     plan: Plan,
 ) -> bool {
@@ -36,7 +37,6 @@ pub fn run(
             session.end(End::Failed(no_thread(&error)));
         }
     }
-    let rewriter = &Rewriter::new(target.shards().clone(), &session.master.slots, target.dialect());
     let senders = (MAX_SENDERS / import.source.masters().len()).min(stored.len()).max(1);
     std::thread::scope(|scope| {
         for first in 0..senders {

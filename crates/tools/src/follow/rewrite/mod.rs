@@ -12,6 +12,7 @@ use std::ops::RangeInclusive;
 
 use slotcast_base::time::Millis;
 use slotcast_command::argument::is_word;
+use slotcast_command::dialect::may_differ;
 use slotcast_command::keys::databases::named;
 use slotcast_command::needs::reaches_beyond;
 use slotcast_command::spec::{Beside, Command, Run};
@@ -24,6 +25,9 @@ use slotcast_wire::number::parse_i64;
 use slotcast_wire::slot::slot_of;
 
 use crate::client::reply::printable;
+use crate::follow::dialect::SourceDialect;
+use crate::follow::judge::Judge;
+use crate::follow::judge::rules::Rules;
 use crate::follow::rewrite::functions::send_repeatable;
 use crate::follow::rewrite::requests::{Emit, Output};
 use crate::follow::rewrite::value::{Header, send_content};
@@ -34,9 +38,12 @@ use crate::import::propagated::{Equivalent, equivalent};
 const QUOTED_BYTES: usize = 200;
 
 const ONE_SHARD: &str = "That needs a target with one shard: give the import up with --abort, send the target CLUSTER ARRANGE \
-                         SHARDS 1, and begin again once CLUSTER SHARDS lists only one";
-const UNSUPPORTED: &str =
-    "Give the import up with --abort, and begin again when the source's clients no longer send it";
+                         SHARDS 1, and begin again once CLUSTER SHARDS lists only one. The application then needs a \
+                         standalone-port";
+const UNCHECKED: &str = "it may have another effect here, and the target is too old to tell. Upgrade all of its nodes, and run \
+                         this again";
+const UNSUPPORTED: &str = "Give the import up with --abort, and begin again when the source's clients no longer send it and the keys of \
+     types that slotcast lacks are deleted";
 /// A moved key is a removal in one master's stream and a write in another's, in no known order.
 const RESHARDING: &str = "the source is resharding. Give the import up with --abort, and begin again when its slots have moved \
                           (redis-cli --cluster check tells)";
@@ -49,18 +56,41 @@ pub struct Rewriter {
     target: Dialect,
     /// Whether the master has each slot. `None`: it has all.
     owned: Option<Vec<bool>>,
+    source: SourceDialect,
+    /// `None`: writes are not judged.
+    rules: Option<Rules>,
 }
 
 impl Rewriter {
     /// For a master with these slots.
     pub fn new(shards: Shards, slots: &[RangeInclusive<u16>], target: Dialect) -> Self {
         let owned = Vec::from_iter(ALL_SLOTS.map(|slot| slots.iter().any(|range| range.contains(&slot))));
-        Self { shards, target, owned: Some(owned).filter(|owned| owned.contains(&false)) }
+        let owned = Some(owned).filter(|owned| owned.contains(&false));
+        Self { shards, target, owned, source: SourceDialect::default(), rules: None }
+    }
+
+    /// For a master with this dialect.
+    pub fn with_source(self, source: SourceDialect) -> Self {
+        Self { source, ..self }
+    }
+
+    /// For a target with these rules. One of format 6 cannot count refusals.
+    pub fn with_rules(self, rules: Option<Rules>) -> Self {
+        Self { rules: rules.filter(|_| self.target == Dialect::Slotcast), ..self }
+    }
+
+    /// A judge for the same master and target, if that can count refusals.
+    pub fn judge(&self) -> Option<Judge> {
+        self.rules.map(|rules| Judge::new(rules, &self.shards, self.owned.is_some()))
     }
 
     /// Takes any command of the stream but SELECT, MULTI and EXEC. Of one that it refuses it emits nothing.
     pub fn command(&self, database: u64, args: Args<'_>, emit: Emit<'_>) -> Result<(), String> {
-        let equivalent = equivalent(args, self.target);
+        let equivalent = self
+            .source
+            .filters
+            .spell_out(args)
+            .map_or_else(|| equivalent(args, self.target), Equivalent::Other);
         let args = match &equivalent {
             Equivalent::Same => args,
             Equivalent::Other(other) => other.as_args(),
@@ -95,17 +125,24 @@ impl Rewriter {
         }
     }
 
-    /// Why the target may differ after a command that was applied. The stream does not tell whether it does.
-    pub fn caveat(&self, args: Args<'_>) -> Option<&'static str> {
+    /// Whether a command removes libraries from the whole target that the source's other masters may keep.
+    pub fn removes_shared_libraries(&self, args: Args<'_>) -> bool {
         let has = |option| args.iter().any(|word| is_word(word, option));
-        if is_word(args.name(), "sort") && has("by") && has("alpha") {
-            Some("with BY and ALPHA, the target may store elements of equal weight in another order")
-        } else if self.owned.is_some() && is_word(args.name(), "function") && (has("delete") || has("flush"))
-        {
-            Some("it applies to the whole target, even if other masters of the source keep their libraries")
-        } else {
-            None
+        self.owned.is_some() && is_word(args.name(), "function") && (has("delete") || has("flush"))
+    }
+
+    /// Has the shard check what depends on the value that a write meets.
+    fn ask_for_checks(&self, command: &Command, args: Args<'_>, out: &mut Output<'_>) -> Result<(), String> {
+        if may_differ(self.source.origin, command, args) {
+            if self.target != Dialect::Slotcast {
+                return Err(refusal(args, 1, UNCHECKED));
+            }
+            out.add_directive("DIALECT", self.source.origin.name());
         }
+        if let Some(rules) = self.rules.filter(|_| command.grows.is_some()) {
+            out.add_directive("WITHIN", &rules.max_bulk.to_string());
+        }
+        Ok(())
     }
 
     fn on_keys(&self, command: &Command, args: Args<'_>, out: &mut Output<'_>) -> Result<(), String> {
@@ -133,6 +170,7 @@ impl Rewriter {
         if self.shards.count() > 1 && (positions.is_empty() || reaches_beyond(command, args)) {
             return Err(needs_one_shard("it may use keys of any shard"));
         }
+        self.ask_for_checks(command, args, out)?;
         out.shard = keys.next().map_or(0, |key| self.shards.of_key(key));
         match keys.find(|key| self.shards.of_key(key) != out.shard) {
             Some(other) => split::by_key(command.name, args, &self.shards, out).unwrap_or_else(|| {
@@ -140,8 +178,8 @@ impl Rewriter {
             }),
             None if split::is_long(args) => split::by_key(command.name, args, &self.shards, out)
                 .or_else(|| split::by_length(command.name, args, out))
-                .unwrap_or_else(|| out.send(args)),
-            None => out.send(args),
+                .unwrap_or_else(|| out.send_checked(args)),
+            None => out.send_checked(args),
         }
     }
 

@@ -75,7 +75,7 @@ fn by_document(args: Args<'_>, shards: &Shards, out: &mut Output<'_>) -> Result<
     }
     requests.into_iter().try_for_each(|(key, words)| {
         out.shard = shards.of_key(key);
-        by_pieces(&words, out).unwrap_or_else(|| out.send(&words))
+        by_pieces(&words, out).unwrap_or_else(|| out.send_checked(&words))
     })
 }
 
@@ -131,6 +131,9 @@ pub fn by_length(name: &str, args: Args<'_>, out: &mut Output<'_>) -> Option<Res
             by_elements(args, 2, 1, out)
         }
         "bf.madd" => by_elements(args, 2, 1, out),
+        "bf.insert" => {
+            by_elements(args, 3 + args.from(2).iter().position(|word| is_word(word, "items"))?, 1, out)
+        }
         "bf.loadchunk" if args.at(3).len() > SLICE_BYTES => {
             // The cursor names the end of a chunk.
             let mut cursor =

@@ -1,6 +1,6 @@
 //! Executes the commands of an append-only file on databases that nobody else uses yet.
 //!
-//! A command that is unknown or refused here stops the replay: Redis has executed it, so going on would give other values without a
+//! A command that is unknown, refused or of another meaning here stops the replay: going on would give other values without a
 //! word. Only errors that Redis would meet as well, and would pass over, are counted instead.
 
 use std::collections::BTreeSet;
@@ -8,6 +8,8 @@ use std::sync::Arc;
 
 use slotcast_base::time::Millis;
 use slotcast_command::argument::is_word;
+use slotcast_command::dialect::origin::Origin;
+use slotcast_command::dialect::{resolve, translate};
 use slotcast_command::execute::execute_across;
 use slotcast_command::implied_read::implied_read;
 use slotcast_command::keys::databases::{database, named};
@@ -28,18 +30,23 @@ use slotcast_wire::reply::{Proto, Reply};
 
 use crate::client::reply::printable;
 use crate::client::server_error::{ErrorKind, ServerError};
+use crate::import::filter_defaults::FilterDefaults;
 use crate::import::propagated::{Equivalent, equivalent};
 
 /// Errors that depend on the keys alone, and not on what this server supports.
 const AS_IN_REDIS: [ErrorKind; 3] = [ErrorKind::WrongType, ErrorKind::Exists, ErrorKind::NoSuchKey];
 /// Bytes of a command's name, and of its error, that a message quotes.
 const QUOTED_BYTES: usize = 200;
+/// What to do about commands that cannot be replayed. A rewrite leaves only values, which need no command.
+const REWRITE: &str = "Run BGREWRITEAOF or BGSAVE on the server that wrote it once its writers have stopped, and load the result";
 
 /// The state of one file's replay. Each file begins in database 0.
 pub struct Replay<'k> {
     first: &'k Arc<Keyspace>,
     databases: u32,
     now: Millis,
+    origin: Origin,
+    filters: FilterDefaults,
     selected: u32,
     /// The commands since MULTI. A transaction counts whole or not at all.
     transaction: Option<Vec<OwnedArgs>>,
@@ -50,7 +57,21 @@ pub struct Replay<'k> {
 impl<'k> Replay<'k> {
     /// `first` knows the other databases, of which there are so many in all.
     pub fn new(first: &'k Arc<Keyspace>, databases: u32, now: Millis) -> Self {
-        Self { first, databases, now, selected: 0, transaction: None, failed: 0 }
+        Self {
+            first,
+            databases,
+            now,
+            origin: Origin::Unknown,
+            filters: FilterDefaults::default(),
+            selected: 0,
+            transaction: None,
+            failed: 0,
+        }
+    }
+
+    /// For a file of such a server.
+    pub fn with_dialect(self, origin: Origin, filters: FilterDefaults) -> Self {
+        Self { origin, filters, ..self }
     }
 
     /// Whether a MULTI waits for its EXEC.
@@ -89,7 +110,9 @@ impl<'k> Replay<'k> {
             self.failed += 1;
             return Ok(());
         }
-        Err(format!("the command {} cannot be replayed: {error}", quoted(args.name())))
+        let cause = format!("the command {} cannot be replayed: {error}", quoted(args.name()));
+        // SELECT's error has a remedy of its own.
+        Err(if is_word(args.name(), "select") { cause } else { format!("{cause}. {REWRITE}") })
     }
 
     /// `Err`: the command is not supported. Any other error is its reply.
@@ -106,7 +129,10 @@ impl<'k> Replay<'k> {
             reply.ok();
             return Ok(());
         }
-        let equivalent = equivalent(args, Dialect::Slotcast);
+        let equivalent = self
+            .filters
+            .spell_out(args)
+            .map_or_else(|| equivalent(args, Dialect::Slotcast), Equivalent::Other);
         let args = match &equivalent {
             Equivalent::Same => args,
             // A script's own calls are not what Redis has made of them.
@@ -124,11 +150,20 @@ impl<'k> Replay<'k> {
             _ if command.runs_scripts() || is_in_script && command.flags.has(Flags::NOSCRIPT) => {
                 Err("Redis logs no such call".into())
             }
+            // Outside of scripts, Redis logs the exact outcome.
+            "xadd" | "xtrim" if is_in_script && trims_approximately(args) => {
+                Err("what `~` trims depends on the blocks of Redis's stream".into())
+            }
             _ => self.on_keys(command, args, reply),
         }
     }
 
-    fn on_keys(&self, command: &Command, args: Args<'_>, reply: &mut Reply<'_>) -> Result<(), String> {
+    fn on_keys(
+        &self,
+        command: &'static Command,
+        args: Args<'_>,
+        reply: &mut Reply<'_>,
+    ) -> Result<(), String> {
         let needs = needs(command, args).map_err(|_| "its keys cannot be told from its arguments")?;
         let all = || self.first.databases().map(|keyspace| keyspace.number).collect();
         let mut others = match command.run {
@@ -145,6 +180,8 @@ impl<'k> Replay<'k> {
             locked.execution = Execution::Alone;
             locked.set_now(moment);
         }
+        let translated = translate(self.origin, command, args, &held[0]).map_err(|why| why.0)?;
+        let (command, args) = resolve(command, args, translated.as_ref().map(OwnedArgs::as_args));
         if let Some((read, words)) = implied_read(command, args, &held) {
             execute_across(read, &mut held, words.as_args(), &mut Reply::new(&mut Vec::new(), Proto::Resp2));
         }
@@ -174,4 +211,10 @@ impl<'k> Replay<'k> {
         self.selected = selected;
         unsupported.and(ended)
     }
+}
+
+/// For the servers that log scripts, in which only NOMKSTREAM can precede the trimming.
+fn trims_approximately(args: Args<'_>) -> bool {
+    let at = 2 + usize::from(is_word(args.at(2), "nomkstream"));
+    (is_word(args.at(at), "maxlen") || is_word(args.at(at), "minid")) && args.at(at + 1) == b"~"
 }

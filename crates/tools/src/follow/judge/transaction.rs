@@ -1,0 +1,105 @@
+//! What a source has sent between MULTI and EXEC.
+//!
+//! That may be a client's transaction, a script's writes, or a single command with the removals of the expired keys and fields that it
+//! has met. The stream does not say which, so whatever a single command that works here can have caused is not counted.
+
+use slotcast_command::needs::reaches_beyond;
+use slotcast_command::spec::Command;
+use slotcast_keyspace::refusals::Refusals;
+use slotcast_wire::args::Args;
+use slotcast_wire::request::BESIDE;
+use slotcast_wire::slot::slot_of;
+
+use crate::follow::judge::rules::{Kind, Rules};
+use crate::follow::shards::Shards;
+
+/// How a source passes on an expiry or an eviction.
+const REMOVALS: [&str; 3] = ["del", "unlink", "hdel"];
+/// Bytes of a key that an example quotes.
+const QUOTED_BYTES: usize = 56;
+
+/// A command's name and a key, but no value.
+pub fn example(name: &[u8], key: &[u8]) -> String {
+    let key = key[..key.len().min(QUOTED_BYTES)].escape_ascii();
+    format!("{} {key}", name.to_ascii_uppercase().escape_ascii()).trim_end().into()
+}
+
+/// A command that may become an example. Its buffer is reused.
+#[derive(Default)]
+struct Quote {
+    name: &'static str,
+    key: Vec<u8>,
+}
+
+impl Quote {
+    fn set(&mut self, command: &Command, key: &[u8]) {
+        self.name = command.name;
+        self.key.clear();
+        self.key.extend(key.iter().take(QUOTED_BYTES));
+    }
+
+    fn text(&self) -> String {
+        example(self.name.as_bytes(), &self.key)
+    }
+}
+
+/// The sums of the commands so far.
+#[derive(Default)]
+pub struct Transaction {
+    bytes: usize,
+    /// Commands other than removals.
+    writes: usize,
+    /// Whether one is over several slots, and would be split if it came alone.
+    pub has_split_write: bool,
+    /// The slot or shard of the first key.
+    place: Option<usize>,
+    /// Whether a command needs another place, which is then `stray`.
+    is_spread: bool,
+    first: Quote,
+    stray: Quote,
+}
+
+impl Transaction {
+    pub fn clear(&mut self) {
+        let Self { first, stray, .. } = std::mem::take(self);
+        *self = Self { first, stray, ..Self::default() };
+    }
+
+    pub fn add(&mut self, command: &Command, key: &[u8], length: usize) {
+        if self.bytes == 0 {
+            self.first.set(command, key);
+        }
+        self.bytes = self.bytes.saturating_add(length);
+        self.writes += usize::from(!REMOVALS.contains(&command.name));
+    }
+
+    /// Notes whether all keys so far share a slot, or one of these `shards`.
+    pub fn place_keys(&mut self, command: &Command, args: Args<'_>, shards: Option<&Shards>) {
+        if self.is_spread {
+            return;
+        }
+        let positions = command.key_positions(args).unwrap_or_default();
+        let stray = positions.iter().map(|at| args.at(*at as usize)).find(|key| {
+            let place = shards.map_or_else(|| slot_of(key).into(), |shards| shards.of_key(key));
+            *self.place.get_or_insert(place) != place
+        });
+        // FLUSHALL and FUNCTION go to all shards, but only when they come alone.
+        let sweeps = positions.is_empty() && shards.is_none();
+        self.has_split_write |= sweeps;
+        if stray.is_some() || sweeps || reaches_beyond(command, args) {
+            self.is_spread = true;
+            self.stray.set(command, stray.unwrap_or_default());
+        }
+    }
+
+    /// Counts the transaction if it would be refused.
+    pub fn judge(&self, rules: Rules, found: &mut Refusals) {
+        if self.is_spread && self.writes > usize::from(self.has_split_write) {
+            Kind::Transaction.count(found, 0, || format!("{} with {}", self.first.text(), self.stray.text()));
+        }
+        let need = self.bytes.saturating_sub(BESIDE);
+        if rules.is_cluster && self.writes > 1 && need > rules.max_bulk {
+            Kind::Length.count(found, need, || format!("a transaction with {}", self.first.text()));
+        }
+    }
+}

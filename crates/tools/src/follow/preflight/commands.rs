@@ -1,0 +1,45 @@
+//! The commands that the source has run and the target lacks. Its statistics are all that shows the application's reads.
+
+use std::collections::BTreeSet;
+
+use redis_protocol::resp2::types::OwnedFrame;
+
+use crate::client::connection::PATIENCE;
+use crate::client::reply::{bytes, elements, lines, part};
+use crate::follow::source::Source;
+use crate::follow::target::Importer;
+
+/// What a master's INFO shows it to have run since its statistics were reset.
+pub fn used(report: &OwnedFrame) -> impl Iterator<Item = String> + use<> {
+    let counts = lines(report, "cmdstat_").into_iter();
+    let succeeded = counts.filter(|(_, line)| part::<u64>(line, "calls") > part(line, "failed_calls"));
+    succeeded.map(|(name, _)| name.to_lowercase())
+}
+
+/// A cause and a remedy, if the target lacks any. Administrators' commands are left out, since replicas and Sentinels send them too.
+pub fn lacking(source: &Source, target: &mut Importer) -> Option<String> {
+    let mut names = BTreeSet::new();
+    for master in source.masters() {
+        let Ok((_, mut node)) = source.connect(master, PATIENCE) else { continue };
+        let Ok(report) = node.attempt(&["INFO", "commandstats"]) else { continue };
+        let used = Vec::from_iter(used(&report));
+        if used.is_empty() {
+            continue;
+        }
+        let words = Vec::from_iter(["COMMAND", "INFO"].into_iter().chain(used.iter().map(String::as_str)));
+        let (Ok(theirs), Ok(ours)) = (node.attempt(&words), target.command(&words)) else { continue };
+        for (name, (theirs, ours)) in used.iter().zip(elements(&theirs).iter().zip(elements(&ours))) {
+            let Some(flags) = elements(theirs).get(2).map(elements) else { continue };
+            if elements(ours).is_empty() && !flags.iter().any(|flag| bytes(flag) == b"admin") {
+                names.insert(name.to_uppercase().replace('|', " "));
+            }
+        }
+    }
+    let names = Vec::from_iter(names).join(", ");
+    (!names.is_empty()).then(|| {
+        format!(
+            "the source has run {names}, which the target lacks; a write among them stops the import. Take them out of \
+             the application, then run `CONFIG RESETSTAT` on the source's masters"
+        )
+    })
+}
