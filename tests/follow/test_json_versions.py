@@ -85,7 +85,8 @@ def test_all_replicas_change_their_results_with_the_last_upgrade() -> None:
 def long_test_a_target_of_version_6_is_upgraded_before_it_replays_merges() -> None:
     target = cluster_of_version_6()
     follow(mock_source([], {}), target, "--check").ends(0, "warning: a target of version 6")
-    source = mock_source([("JSON.MERGE", "merged", "$", PATCH)], {}, facts="cmdstat_json.merge:calls=1 rdb_changes_since_last_save:0")
+    facts = "cmdstat_json.merge:calls=1 rdb_changes_since_last_save:0 connected_slaves:1"
+    source = mock_source([("JSON.MERGE", "merged", "$", PATCH)], {}, facts=facts)
     follow(source, target, "--check").ends(1, "has run JSON.MERGE; upgrade all nodes of the target")
     for node in target.nodes:
         upgrade(target, node)

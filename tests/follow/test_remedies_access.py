@@ -56,7 +56,7 @@ def long_test_the_named_rights_suffice_at_the_target() -> None:
     for target, rules, flags, complaint in [
         (Slotcast(), "~* +@all -info", [], "does not tell its memory"),
         (Redis(), "~* +@all -client", ["--by-scan"], "--by-scan needs"),
-        (Redis(), "~* +@all -@read", ["--by-scan"], "--by-scan needs"),
+        (Redis(), "~* +@all -scan -dump -function|dump", ["--by-scan"], "--by-scan needs"),
     ]:
         allow(target, *rules.split())
         grant_and_move(filled(Redis()), target, target, ["--user", "mover", *flags], complaint)
@@ -157,3 +157,12 @@ def long_test_users_that_the_target_refuses_are_set_by_hand() -> None:
     follow(source, target, "--user", "mover", "--users").ends(1, "shop", "set the rest by ACL SETUSER, and leave --users")
     target.call("ACL", "SETUSER", "shop", "on", "nopass", "+get")
     move(source, target, "--user", "mover")
+
+
+def long_test_the_master_is_named_for_a_long_chain_of_replicas() -> None:
+    source, target = filled(Redis()), Slotcast()
+    last = source
+    for _ in range(8):
+        last = Redis("redis7", "--replicaof", HOST, last.port)
+    follow(last, target).ends(1, "a replica of replicas; name the master")
+    move(source, target)

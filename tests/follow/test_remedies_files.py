@@ -5,6 +5,7 @@ import shlex
 import shutil
 from pathlib import Path
 
+import certificates
 from contents import assert_same
 from harness import HOST, Process, Redis, Server, Slotcast, follow, new_port, slotcast, wait
 from remedies import cluster_of_one, filled, new_folder, restart_with, taken, wait_serving
@@ -179,4 +180,30 @@ def long_test_what_was_kept_is_overwritten() -> None:
         assert rule in str(target.call("ACL", "GETUSER", name))
     filled(target)
     slotcast(*words, taken(r"\((\S+) overwrites them", said)).ends(0)
+    assert_arrived(source, target)
+
+
+def long_test_the_certificates_are_named_one_by_one() -> None:
+    folder, port = certificates.make(new_folder()), new_port()
+    source, target = filled(Redis()), Slotcast("--tls-port", port, *certificates.flags(folder))
+    words = ["--load", saved(source), "--to", f"rediss://{HOST}:{port}", "--tls-cert-file", folder / "node.crt"]
+    no_authorities = {"SSL_CERT_FILE": os.devnull, "SSL_CERT_DIR": str(new_folder())}
+    words += [taken(r"name one with (\S+)", slotcast(*words, env=no_authorities).ends(1)), folder / "ca.crt"]
+    words += [taken(r"needs both \S+ and (\S+)", slotcast(*words).ends(1)), folder / "node.key"]
+    slotcast(*words).ends(0)
+    assert_arrived(source, target)
+
+
+def long_test_a_single_nodes_log_is_brought_into_a_cluster() -> None:
+    source, target, single = filled(Slotcast(journal=True)), cluster_of_one(), new_folder()
+    shutil.copytree(source.folder / "slotcast-aof", target.folder / "slotcast-aof")
+    restart_with(target)
+    wait_serving(target)
+    target.wait_for("a single node's log")
+    said = target.output().replace(taken(r"an empty folder (\S+),", target.output()), str(single))
+    shutil.copytree(target.folder / "slotcast-aof", single / "slotcast-aof")
+    converter = slotcast(*taken("start and stop `slotcast (.*?)`", said).split())
+    converter.wait_for("ready to accept")
+    converter.terminate()
+    slotcast(*shlex.split(taken("bring its keys in with: slotcast (.*)", said))).ends(0)
     assert_arrived(source, target)

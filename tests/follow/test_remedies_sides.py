@@ -149,3 +149,11 @@ def long_test_the_import_begins_again_after_a_reshard() -> None:
         follow(source, target, "--abort").ends(0)
         shell(f"redis-cli --cluster check {entry}")
         move(source, target)
+
+
+def long_test_a_spool_folder_that_vanishes_is_replaced() -> None:
+    source, target, folder = filled(Redis()), Slotcast(), new_folder()
+    tool = following(source, target, "--spool-dir", folder)
+    folder.rmdir()
+    source.pipeline([("DEBUG", "CHANGE-REPL-ID"), ("CLIENT", "KILL", "TYPE", "replica")])
+    move(source, target, taken(r"(--spool-dir)", tool.ends(1)), new_folder())

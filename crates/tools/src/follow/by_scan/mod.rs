@@ -118,7 +118,7 @@ fn check_redis(target: &mut Side) -> Result<(), String> {
     ["LIST", "KILL"].iter().try_for_each(|verb| {
         let allowed = target.ask_masters(0, &["CLIENT", verb, "ID", &nobody]).map(drop).map_err(String::from);
         allowed.map_err(|why| {
-            format!("{why}; --by-scan needs +client|list +client|kill there, to shut an earlier run out")
+            format!("{why}; --by-scan needs +client|list +client|kill +client|setname there, to shut an earlier run out")
         })
     })
 }
