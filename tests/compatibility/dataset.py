@@ -114,6 +114,18 @@ WRITES = {
         BF.RESERVE @:filter:empty 0.001 50
         BF.INSERT @:filter:fixed CAPACITY 20 ERROR 0.05 NONSCALING ITEMS item0 item2
     """,
+    # The ids lie in the future, so that no iid expires.
+    7: """
+        XADD @:stream:produced 9000000000000-0 a 0
+        XCFGSET @:stream:produced IDMP-MAXSIZE 5
+        XADD @:stream:produced IDMP first 1 * a 1
+        XADD @:stream:produced IDMP first 1 * a 1
+        XADD @:stream:produced IDMPAUTO second * a 2
+        XIDMPRECORD @:stream:produced first 0 9000000000000-0
+        XGROUP CREATE @:stream:produced readers $
+        XNACK @:stream:produced readers FAIL IDS 2 9000000000000-2 9000000000000-1 FORCE
+        XREADGROUP GROUP readers first COUNT 1 CLAIM 1000 STREAMS @:stream:produced >
+    """,
 }
 
 # From version 5, sent to each node's standalone port, so that most are forwarded. `@` stands for the round and the node.

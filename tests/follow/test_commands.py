@@ -11,7 +11,7 @@ from writes import sequence
 # Among thousands, a few make a change that the source keeps from any replica: see docs/internals/import.md.
 SEQUENCES = 270
 # Beginnings of the write commands that have tests of their own here, or stop an import.
-NOT_RANDOM = ("flush", "function", "move", "swapdb", "migrate", "cluster", "restore-asking", "trimslots", "xnack", "ar")
+NOT_RANDOM = ("flush", "function", "move", "swapdb", "migrate", "cluster", "restore-asking", "trimslots", "ar")
 
 
 def following(source: Side, target: Side) -> Process:

@@ -54,6 +54,7 @@ FAMILIES = {
         XGROUP CREATE stream G 0 MKSTREAM; XGROUP SETID stream group id|$ ENTRIESREAD,0?; XGROUP DESTROY stream H
         XGROUP CREATECONSUMER stream group A|B; XGROUP DELCONSUMER stream group A|B; XREADGROUP GROUP G A STREAMS stream >
         XREADGROUP GROUP group A|B COUNT,count? CLAIM,0? NOACK? STREAMS stream >; XACK stream group id+
+        XNACK stream group SILENT|FAIL|FATAL IDS 2 id id RETRYCOUNT,count? FORCE?
         XACKDEL stream group references? IDS 2 id id; XAUTOCLAIM stream group A|B 0 id COUNT,count? JUSTID?
         XCLAIM stream group A|B 0 id+ IDLE,ttl|TIME,ttl? RETRYCOUNT,count? FORCE? JUSTID? LASTID,5-9?""",
     "keys": """

@@ -239,7 +239,7 @@ mod tests {
                     next = put_value_slice(&mut out, &value.as_ref(), first, bytes);
                     prop_assert!(out.len() - before < bytes + 5000);
                 }
-                prop_assert_eq!(parts(&read(&out, VERSION).unwrap()), parts(&value));
+                prop_assert_eq!(parts(&read(&out, VERSION, NEWEST).unwrap()), parts(&value));
             }
         }
 
@@ -253,14 +253,14 @@ mod tests {
                 prop_assert!(byte == 0 || restore(&changed, NEWEST).is_err());
                 // The same without a checksum: it may be anything, but no panic and no memory for what isn't there.
                 let body = changed.len() - 10;
-                let _ = read(&changed[..body], VERSION);
-                let _ = read(&whole[..cut.index(body)], VERSION);
+                let _ = read(&changed[..body], VERSION, NEWEST);
+                let _ = read(&whole[..cut.index(body)], VERSION, NEWEST);
             }
         }
 
         #[test]
         fn nonsense_of_any_type_is_refused(kind in 0..34u8, bytes: Vec<u8>, version in prop_oneof![Just(REDIS_8_8), Just(REDIS_8_10), Just(VALKEY), Just(VALKEY_9_2)]) {
-            let _ = read(&[&[kind], &bytes[..]].concat(), version);
+            let _ = read(&[&[kind], &bytes[..]].concat(), version, NEWEST);
         }
     }
 
@@ -282,7 +282,7 @@ mod tests {
             ([&b"\x16\x02\x01f\x01v"[..], first, b"\x01g\x01w", &[0xff; 8]].concat(), 80),
         ] {
             assert_eq!(
-                parts(&read(&bytes, version).unwrap()),
+                parts(&read(&bytes, version, NEWEST).unwrap()),
                 parts(&hash.clone().into_value()),
                 "{bytes:?}"
             );
@@ -315,6 +315,6 @@ mod tests {
         assert_eq!(dump(ValueRef::Bytes(b"10")), b"\x00\xc0\n\n\x00n\x9fWE\x0e\xaec\xbb");
         assert_eq!(restore(b"\x00\xc0\n\x0e\x00\x01\0\0\0\0\0\0\0", NEWEST).unwrap_err(), Refused::Foreign);
         assert_eq!(restore(b"", NEWEST).unwrap_err(), Refused::Foreign);
-        assert_eq!(read(b"\x01\0", VERSION).unwrap_err(), Unfit::new("it is empty"));
+        assert_eq!(read(b"\x01\0", VERSION, NEWEST).unwrap_err(), Unfit::new("it is empty"));
     }
 }
