@@ -49,7 +49,7 @@ def test_refusals_count_once_and_their_remedies_work() -> None:
     source = Redis("redis8")
     target = SlotcastCluster(*SHORT_REQUESTS)
     plain = target.standalone_ports[0]
-    application = requests("MULTI; INCR a; INCR b; EXEC; MSETEX 2 c 1 d 1 KEEPTTL; SETBIT seen 20000000 1; INCR a; SETBIT seen 1 1")
+    application = requests("MULTI; INCR a; INCR b; EXEC; MSETEX 2 c 1 d 1 KEEPTTL; DEL seen; SETBIT seen 20000000 1; SETBIT seen 1 1")
     tool = following(source, target)
     source.pipeline(application)
     tool.wait_for("transactions and scripts over several slots, with CROSSSLOT: 1 so far, such as INCR a with INCR b")
