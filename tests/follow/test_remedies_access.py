@@ -32,7 +32,10 @@ def allow(side: Side, *rules: str) -> None:
 def grant_and_move(source: Side, target: Side, restricted: Side, flags: list[str], complaint: str) -> None:
     check = follow(source, target, *flags, "--check")
     wait("the check ends", lambda: not check.is_running())
-    allow(restricted, *re.findall(r"(?<= )(?:\+[a-z@|-]+|(?:%R)?~\*)", taken(f"{complaint}(.*)", check.output())))
+    remedy = taken(f"{complaint}(.*)", check.output())
+    if "~*" in restricted.call("ACL", "GETUSER", "mover"):
+        remedy = remedy.replace("%R~* unless the user has all keys", "")
+    allow(restricted, *re.findall(r"\+[a-z|-]+|%R~\*", remedy))
     assert complaint not in follow(source, target, *flags, "--check").ends(0)
     move(source, target, *flags)
 

@@ -77,7 +77,7 @@ fn check_ends(ends: &mut Ends, options: &Options, say: &dyn Fn(&str)) -> Result<
             side.libraries()
         });
         allowed.map_err(|why| {
-            format!("{why}; --by-scan needs +scan +exists +dump +pexpiretime +select +function|dump %R~*")
+            format!("{why}; --by-scan needs +scan +exists +dump +pexpiretime +select +function|dump, and %R~* unless the user has all keys")
         })?;
         side.warn_of_touching(say)?;
     }

@@ -44,7 +44,7 @@ pub fn check(master: &mut Server, deadline: Option<Instant>, findings: &mut Find
         let cause = format!("not all keys of {address} were checked for types that slotcast lacks ({why})");
         findings.warn(
             &cause,
-            "such a key would stop the copy. --check reads them all, and needs +scan +type +select %R~*",
+            "such a key would stop the copy. --check reads them all, and needs +scan +type +select, and %R~* unless the user has all keys",
         );
     }
     for (name, Keys { count, example, databases }) in found {
