@@ -16,7 +16,7 @@ def move(source: Redis | Slotcast, target: Side, *flags: str) -> None:
     fill(source, "followed")
     caught_up(source, target, tool)
     follow(source, target, "--verify").ends(0)
-    follow(source, target, "--finish", *flags).ends(0)
+    follow(source, target, "--finish", *(flags or ["--strict"])).ends(0)
     for key in keys:
         assert_works(target, key, state(source, key))
 

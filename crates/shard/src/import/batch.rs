@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use slotcast_base::version::NEWEST;
 use slotcast_command::argument::is_word;
 use slotcast_command::dialect::resolve;
 use slotcast_command::error::{CommandError, Outcome};
@@ -68,7 +69,12 @@ pub struct Batch<'a> {
 
 impl<'a> Batch<'a> {
     /// For a shard with `count` databases. An error names the request that cannot be imported.
-    pub fn parse(mut bytes: &'a [u8], count: u32) -> Result<Self, String> {
+    pub fn parse(bytes: &'a [u8], count: u32) -> Result<Self, String> {
+        Self::parse_by(NEWEST, bytes, count)
+    }
+
+    /// The same in a log entry of this version. An older leader logs any batch, and all replicas have to refuse what it refuses.
+    pub(super) fn parse_by(rules: u16, mut bytes: &'a [u8], count: u32) -> Result<Self, String> {
         let (mut batch, mut parser) = (Self { count, ..Self::default() }, RequestParser::default());
         while !bytes.is_empty() {
             let mut request = Request::default();
@@ -78,13 +84,15 @@ impl<'a> Batch<'a> {
             };
             let args = request.args(bytes);
             let failed = |error: CommandError| failure(args, error.0.as_bytes());
-            match table::find(args.name()) {
+            match table::find(args.name()).filter(|row| row.version <= rules) {
                 // Redis replicates it for the estimate that it caches in the value.
                 Some(row) if row.name == "pfcount" => {}
                 None if is_word(args.name(), "select") && args.len() == 2 => {
                     batch.selected = database(args.at(1), count).map_err(failed)?;
                 }
-                None if Directives::include(args.name()) => batch.directives.read(args).map_err(failed)?,
+                None if rules >= directive::SINCE && Directives::include(args.name()) => {
+                    batch.directives.read(args).map_err(failed)?
+                }
                 row => {
                     let command = batch.admit(row, args).map_err(failed)?;
                     let checks = std::mem::take(&mut batch.directives.checks);

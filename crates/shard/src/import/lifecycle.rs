@@ -137,9 +137,11 @@ impl Shard {
             return Err(Stop::Error(format!("ERR An import has at most {MAX_SOURCES} sources")));
         }
         let (requests, mut held) = (advance.requests(), Vec::new());
-        let batch = Batch::parse(&requests, count).and_then(|batch| match self.ownership.is_partial() {
-            true => batch.check_slots(|slot| self.ownership.serves(slot)).map(|()| batch),
-            false => Ok(batch),
+        let batch = Batch::parse_by(occasion.rules, &requests, count).and_then(|batch| {
+            match self.ownership.is_partial() {
+                true => batch.check_slots(|slot| self.ownership.serves(slot)).map(|()| batch),
+                false => Ok(batch),
+            }
         });
         if let Ok(batch) = &batch {
             held = self.hold(&batch.needs(self.filled()), occasion)?;
@@ -343,6 +345,27 @@ mod tests {
             Locked::new(keyspace, &Needs::Everything, 0, 0, &Nobody).live(b"k").unwrap().expires_at(),
             Some(5000)
         );
+    }
+
+    #[test]
+    fn a_batch_in_an_older_entry_knows_no_newer_request() {
+        for newer in ["xcfgset s idmp-maxsize 5", "within 100"] {
+            let requests = ["xadd s 1 a 1", newer]
+                .map(|line| OwnedArgs::from_iter(line.split(' ')).encoded().to_vec())
+                .concat();
+            let words = "import apply 0 id s  1 following 1 2 3".split(' ').map(str::as_bytes);
+            let import = OwnedArgs::from_iter(words.chain([&requests[..]]));
+            for rules in [6, 7] {
+                let mut replica = machine();
+                request(&mut replica, "import begin 0 id");
+                let mut entry = Vec::new();
+                begin(rules, NOW, 1, &mut entry);
+                put_request(import.encoded(), &mut entry);
+                replica.apply(2, 1, &entry.into(), None).unwrap();
+                let keys = Locked::new(&replica.shard.keyspace, &Needs::Everything, 0, 0, &Nobody);
+                assert_eq!(keys.live(b"s").is_some(), rules == 7, "{newer}");
+            }
+        }
     }
 
     #[test]
