@@ -37,7 +37,7 @@ pub(crate) fn selects_alike(path: &Path<'_>, root: Node<'_>) -> bool {
     }
     let mut filters = 0;
     path.selectors.iter().enumerate().all(|(at, selector)| {
-        let Selector::Filter(condition) = selector else { return is_common(selector) };
+        let Selector::Filter(condition) = selector else { return always_selects_alike(selector) };
         let before = &path.selectors[..at];
         filters += 1;
         if filters > MAX_FILTERS || matches!(before.last(), Some(Selector::Wildcard)) {
@@ -62,12 +62,12 @@ pub(crate) fn adds_alike(path: &Path<'_>, root: Node<'_>) -> bool {
 }
 
 /// Whether a selector means the same on any document.
-fn is_common(selector: &Selector<'_>) -> bool {
+fn always_selects_alike(selector: &Selector<'_>) -> bool {
     match selector {
         Selector::Name(_) | Selector::Index(_) | Selector::FromEnd(_) | Selector::Wildcard => true,
         Selector::Slice(slice) => slice.step > 0,
         Selector::Union(parts) => parts.iter().all(Selector::is_plain),
-        Selector::Descendants(inner) => is_common(inner),
+        Selector::Descendants(inner) => always_selects_alike(inner),
         Selector::Filter(_) => false,
     }
 }
