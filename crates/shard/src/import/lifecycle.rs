@@ -20,7 +20,6 @@ use slotcast_wire::slot::SLOTS;
 use crate::Shard;
 use crate::asker::{Held, Occasion};
 use crate::import::batch::{Batch, flush_slots};
-use crate::import::directive;
 use crate::unit::Resolved;
 
 /// Sources of one import; a batch of a further one is refused.
@@ -256,8 +255,7 @@ fn broken(status: &ImportStatus) -> Stop {
 }
 
 fn write_status(status: &ImportStatus, occasion: Occasion, reply: &mut Reply<'_>) {
-    // An empty list would claim that writes were judged, which needs the directives.
-    let has_refusals = occasion.rules >= directive::SINCE;
+    let has_refusals = status.refusals.iter().next().is_some();
     reply.map(4 + usize::from(has_refusals));
     for text in ["state", status.state.name(), "id", &status.id, "error", &status.error, "sources"] {
         reply.bulk(text.as_bytes());

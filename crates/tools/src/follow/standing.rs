@@ -187,7 +187,13 @@ mod tests {
     fn shard(state: State, id: &str, streams: usize) -> Status {
         let stream =
             SourceStatus { name: vec![], position: vec![], progress: Progress::default(), silent_ms: 0 };
-        Status { state, id: id.into(), error: String::new(), sources: vec![stream; streams], refusals: None }
+        Status {
+            state,
+            id: id.into(),
+            error: String::new(),
+            sources: vec![stream; streams],
+            refusals: Default::default(),
+        }
     }
 
     #[test]

@@ -161,8 +161,8 @@ pub struct Status {
     pub error: String,
     /// Those that have sent a batch.
     pub sources: Vec<SourceStatus>,
-    /// `None`: some node is of format 6, which knows neither these nor the directives of a batch.
-    pub refusals: Option<Refusals>,
+    /// The writes that a client could not have made.
+    pub refusals: Refusals,
 }
 
 impl Status {
@@ -334,7 +334,7 @@ fn read_status(reply: &OwnedFrame) -> Option<Status> {
         id: printable(bytes(value("id")?)),
         error: printable(bytes(value("error")?)),
         sources,
-        refusals: value("refusals").and_then(read_refusals),
+        refusals: read_refusals(value("refusals").unwrap_or(&OwnedFrame::Null))?,
     })
 }
 

@@ -38,18 +38,18 @@ pub struct Finding {
 impl Report {
     /// Sums up all shards.
     pub fn read(target: &mut Importer) -> Result<Self, ImportError> {
+        if target.dialect() != Dialect::Slotcast {
+            return Ok(Self::Unjudged(
+                "the target is too old or hides its version; upgrade all of its nodes, or give its user +info",
+            ));
+        }
+        let Some(rules) = Rules::ask(target)? else {
+            return Ok(Self::Unjudged("the target does not tell its settings; give its user +config|get"));
+        };
         let mut all = Refusals::default();
         for status in target.statuses()? {
-            let Some(refusals) = status.refusals else {
-                return Ok(Self::Unjudged("the target is too old to count them; upgrade all of its nodes"));
-            };
-            all.merge(&refusals);
+            all.merge(&status.refusals);
         }
-        let Some(rules) = Rules::ask(target)?.filter(|_| target.dialect() == Dialect::Slotcast) else {
-            return Ok(Self::Unjudged(
-                "the target does not tell its version or settings; give its user +info +config|get",
-            ));
-        };
         let findings = all.iter().filter_map(|(kind, refused)| {
             let text = describe(Kind::named(kind), refused, rules)?;
             Some(Finding { kind: kind.into(), count: refused.count, text })
