@@ -25,6 +25,7 @@ pub mod renames;
 pub mod scope;
 pub mod setting;
 pub mod shutdown;
+pub mod sizing;
 pub mod source;
 mod substitutes;
 pub mod syntax;
@@ -244,6 +245,11 @@ impl Config {
     /// refuses them with a reason, and then nothing changes.
     pub fn guard(&self, prefix: &'static str, guard: impl Fn(&Live) -> Result<(), String> + Send + 'static) {
         self.guards.lock().push((prefix, Box::new(guard)));
+    }
+
+    /// See [`sizing::import_limit`].
+    pub fn import_limit(&self) -> u64 {
+        sizing::import_limit(&self.live(), sizing::machine_limit(&self.startup))
     }
 
     /// CONFIG GET: names and values of the directives that match any pattern, each once, in the table's order.

@@ -7,6 +7,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use slotcast_base::id::GroupId;
@@ -158,6 +159,7 @@ impl Survey {
                     share,
                     coldness,
                     demand: self.own_demands.get(id).copied(),
+                    is_importing: shard.keyspace.import.is_active(),
                     measure: Measure::Same,
                 },
             )
@@ -165,7 +167,8 @@ impl Survey {
         let obeys = !replicas.budget.peers.load().is_empty();
         let reserved = Some(self.reserved).filter(|bytes| *bytes > 0);
         let demand = self.demands.values().copied().chain(reserved).max();
-        let report = Report { limit, obeys, shards: shards.collect(), demand };
+        let import_limit = replicas.budget.import_limit.load(Relaxed);
+        let report = Report { limit, import_limit, obeys, shards: shards.collect(), demand };
         reports.send(view, &report, |node| self.earlier.report_for(node, &report));
     }
 
@@ -213,8 +216,10 @@ impl Survey {
         }
         self.shares = shares(&known);
         self.earlier.observe(reports.heard(), replicas, view, now);
+        let import_limit = replicas.budget.import_limit.load(Relaxed);
         let is_implied = |Peer { report, .. }: &Peer| {
             (1..=report.limit).contains(&self.limit)
+                && (!replicas.is_importing() || import_limit <= report.limit.max(report.import_limit))
                 && report.shards.keys().all(|id| replicas.sizes(*id).is_some())
                 && report.shards.values().all(|replica| replica.measure == Measure::Same)
                 && report.demand <= self.demands.values().max().copied()

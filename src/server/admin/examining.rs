@@ -24,7 +24,7 @@ use tokio::sync::{Mutex, watch};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::server::admin::health::readings::Readings;
-use crate::server::admin::refusals::{Refusals, evicts_nothing};
+use crate::server::admin::refusals::{Refusals, refusal_limit};
 use crate::server::admin::settings_report::SettingsReport;
 use crate::server::memory::policy::policy;
 use crate::server::memory::volume::{REFUSES_GROWTH, small_volume};
@@ -126,7 +126,6 @@ impl Examiner {
         }));
         let largest: u64 = replica_bytes.values().copied().max().unwrap_or(0);
         let limit = context.config.live().maxmemory;
-        let refuses = limit > 0 && evicts_nothing(context);
         let condition = self.disk.as_ref().map(|disk| disk.borrow().clone());
         let mut found = self.readings.findings(context, Instant::now());
         found.merge(self.refusals.findings(context));
@@ -159,7 +158,7 @@ impl Examiner {
             disk_trouble,
             disk: free.map(|free| (free, largest + LOG_BYTES)),
             refuses_growth,
-            memory: refuses.then(|| (context.used_memory(), limit)),
+            memory: refusal_limit(context).map(|limit| (context.used_memory(), limit)),
             // A leader that no majority has backed lately serves nobody.
             led: context.led().into_iter().filter(|(shard, _)| !stale.contains(shard)).collect(),
             refused_slots: view.as_ref().map(|view| self.refusals.slots(view)).unwrap_or_default(),
@@ -168,6 +167,7 @@ impl Examiner {
             impacts: found.impacts,
             durability: context.config.matching(&["durability"]).pop().map(|(_, setting)| setting),
             maxmemory: limit,
+            import_limit: context.config.import_limit(),
             evicts: evicts(context) && !context.is_importing(),
             imports: context.imports(),
             replica_bytes,

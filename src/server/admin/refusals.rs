@@ -13,6 +13,7 @@ use slotcast_topology::health::impact::Impact;
 use slotcast_topology::view::View;
 
 use crate::server::admin::health::findings::Findings;
+use crate::server::memory::persistent::persistent_bytes;
 use crate::server::memory::policy::policy;
 use crate::server::script::long::LongScripts;
 
@@ -89,8 +90,20 @@ pub fn check_held_requests(context: &Context, scripts: &LongScripts, found: &mut
     }
 }
 
-/// Whether the policy, or an import, lets none of the node's keys go, so that writes are refused at `maxmemory`.
-pub fn evicts_nothing(context: &Context) -> bool {
+/// The bytes of keys at which the node refuses writes or an import's batches; `None`: it has no limit, or evicts there.
+pub fn refusal_limit(context: &Context) -> Option<u64> {
+    let live = context.config.live();
+    if live.maxmemory == 0 || !evicts_nothing(context) {
+        return None;
+    }
+    let is_volatile = policy(live.maxmemory_policy).is_some_and(|policy| policy.volatile);
+    let persistent = || context.keyspaces.load().values().map(persistent_bytes).sum::<u64>();
+    let has_margin = context.is_importing() && !(is_volatile && persistent() > live.maxmemory);
+    Some(if has_margin { context.config.import_limit() } else { live.maxmemory })
+}
+
+/// Whether the policy, or an import, lets none of the node's keys go.
+fn evicts_nothing(context: &Context) -> bool {
     let Some(policy) = policy(context.config.live().maxmemory_policy) else { return true };
     let keyspaces = context.keyspaces.load();
     keyspaces

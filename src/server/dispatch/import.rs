@@ -11,7 +11,7 @@ use slotcast_wire::reply::Reply;
 
 use crate::server::SINGLE;
 use crate::server::dispatch::Dispatch;
-use crate::server::dispatch::step::{Position, Step};
+use crate::server::dispatch::step::{Position, Refusal, Step};
 
 impl Dispatch<'_> {
     /// Executes it on a single node, or sends it through the shard's log. IMPORT STATUS goes there too, which makes it linearizable.
@@ -24,7 +24,12 @@ impl Dispatch<'_> {
             return Err(self.error(&CommandError::too_new("import")));
         }
         self.check_topology(&action, slot).map_err(|error| self.error(&error))?;
-        self.admit(shard, &[(command, args)], Position::First).map_err(|refusal| self.refused(refusal))?;
+        if let Err(refusal) = self.admit(shard, &[(command, args)], Position::First) {
+            if matches!(&refusal, Refusal::Lasting(error) if *error == CommandError::OUT_OF_MEMORY) {
+                self.server.context.import_watch.note_full(self.now);
+            }
+            return Err(self.refused(refusal));
+        }
         if self.view.is_some() {
             return Ok(Step::Propose(shard.clone()));
         }

@@ -4,6 +4,9 @@
 //! that of every node with a replica. It sees for itself how large the shards are of which it has replicas too, which as a rule
 //! are all: the reports may be slow, and the check of a write is local. Where the same keys take another amount of memory on a peer,
 //! it scales what it sees ([`Measure`]).
+//!
+//! While any replica of a node imports, the node's import limit stands in for its `maxmemory`. So a shard whose import ends first
+//! is not emptied for the others' excess, and the end of the last import acts as a lowered limit does.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
@@ -25,6 +28,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::server::memory::demand::Demands;
+use crate::server::memory::persistent::PersistentShare;
 use crate::server::memory::pressure::Pressure;
 
 /// An operator raises `maxmemory` on one node after the other, and their reports take a moment. For so long after CONFIG SET, a
@@ -44,6 +48,9 @@ const ITEM_COUNTERS: usize = 4096;
 pub struct Report {
     /// Its `maxmemory`; 0: it has none.
     pub limit: u64,
+    /// Since version 7: its limit during an import.
+    #[serde(default)]
+    pub import_limit: u64,
     /// Whether it keeps to the limit of another node.
     pub obeys: bool,
     /// Its replicas.
@@ -72,6 +79,9 @@ pub struct Replica {
     /// Likewise: the room that a request waits for.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub demand: Option<u64>,
+    /// Since version 7: whether it has an open or broken import.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_importing: bool,
     /// What the receiver has found out about it.
     #[serde(skip)]
     pub measure: Measure,
@@ -120,6 +130,10 @@ pub struct Peer {
 pub struct Budget {
     /// Of this node's limit.
     pub pressure: Pressure,
+    /// This node's [limit during an import](slotcast_config::sizing::import_limit).
+    pub import_limit: Arc<AtomicU64>,
+    /// What a `volatile-*` policy could not evict after an import.
+    pub persistent: PersistentShare,
     /// The other limits that hold here.
     pub peers: ArcSwap<Vec<Peer>>,
     /// When CONFIG SET last changed something here, by the node's clock.
@@ -249,10 +263,12 @@ pub struct Replicas<'a> {
 }
 
 impl<'a> Replicas<'a> {
-    /// How full this node is, whose limit is `limit`, unless that is 0, and each of `peers`.
+    /// How full this node is, whose `maxmemory` is `limit`, unless that is 0, and each of `peers`.
     pub fn fills(self, limit: u64, peers: &'a [Peer]) -> impl Iterator<Item = Fill<'a>> {
         let own = (limit > 0).then(|| {
             let used = self.shards.values().map(|shard| self.counted(shard, None)).sum();
+            let limit =
+                if self.is_importing() { limit.max(self.budget.import_limit.load(Relaxed)) } else { limit };
             Fill { limit, used, peer: None, pressure: &self.budget.pressure }
         });
         let of_peer = move |Peer { report: peer, pressure }: &'a Peer| {
@@ -261,9 +277,22 @@ impl<'a> Replicas<'a> {
                 here.map_or(replica.bytes, |shard| replica.measure.to_peer(self.counted(shard, Some(peer))))
             };
             let used = peer.shards.iter().map(bytes).fold(0, u64::saturating_add);
-            Fill { limit: peer.limit, used, peer: Some(peer), pressure }
+            Fill { limit: self.limit_of(peer), used, peer: Some(peer), pressure }
         };
         own.into_iter().chain(peers.iter().map(of_peer))
+    }
+
+    /// Whether any of them has an open or broken import.
+    pub fn is_importing(self) -> bool {
+        self.shards.values().any(|shard| shard.keyspace.import.is_active())
+    }
+
+    /// A peer that has just restarted may not know of an import yet, so the replicas here decide where they can.
+    fn limit_of(self, peer: &Report) -> u64 {
+        let is_importing = peer.shards.iter().any(|(id, replica)| {
+            self.sizes(*id).map_or(replica.is_importing, |shard| shard.keyspace.import.is_active())
+        });
+        if is_importing { peer.limit.max(peer.import_limit) } else { peer.limit }
     }
 
     /// The replica here that tells how large a shard is. One that is still to be built does not.
@@ -405,7 +434,7 @@ mod tests {
         let (shards, budget) = (&BTreeMap::from([shard(1), shard(2)]), &Budget::default());
         let can_evict = |share| {
             let held = [1, 2].map(|id| (GroupId(id), Replica { share, ..Replica::default() }));
-            let report = Report { limit: 9, obeys: false, shards: held.into(), demand: None };
+            let report = Report { limit: 9, shards: held.into(), ..Report::default() };
             let fill = Fill { limit: 9, used: 10, peer: Some(&report), pressure: &budget.pressure };
             Replicas { shards, view: None, budget }
                 .can_evict(fill, Policy { volatile: false, first: First::Random })
@@ -428,7 +457,7 @@ mod tests {
         let each = shards[&GroupId(1)].keyspace.usage().bytes as u64;
         let held = [2, 3, 4].map(|id| (GroupId(id), Replica { bytes: 7000, ..Replica::default() }));
         let peers = [Peer {
-            report: Report { limit: 9, obeys: false, shards: held.into(), demand: None },
+            report: Report { limit: 9, shards: held.into(), ..Report::default() },
             pressure: Arc::default(),
         }];
         let budget = &Budget::default();

@@ -4,20 +4,14 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use slotcast_base::id::GroupId;
 use slotcast_command::allocation::{Allocation, SMALL_ALLOCATION};
-use slotcast_keyspace::Keyspace;
-use slotcast_keyspace::brief_wait::BriefWait;
-use slotcast_keyspace::memory::record::Record;
-use slotcast_shard::Shard;
-use slotcast_wire::slot::SLOTS;
 
 use crate::server::Server;
 use crate::server::memory::budget::{Fill, REPORTS_FOLLOW, Replicas};
+use crate::server::memory::persistent;
 use crate::server::memory::policy::policy;
 
 /// An allocation must leave this part of the limit free. Eviction begins below the limit, and would take the new value itself.
 const SPARE_PART: u64 = 64;
-/// Records of a keyspace that tell how large its keys with a deadline are.
-const SAMPLED: usize = 4096;
 
 /// The worst of several is the greatest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -69,26 +63,5 @@ impl Server {
 /// About the bytes of a node's keys without a deadline, as far as this node has them too.
 fn persistent_bytes(replicas: Replicas<'_>, fill: Fill<'_>) -> u64 {
     let shards = replicas.shards.values().filter(|shard| fill.holds(shard.id));
-    let persistent = |keyspace: &Keyspace| (keyspace.usage().bytes - volatile_bytes(keyspace)).max(0) as u64;
-    let here = |shard: &Shard| shard.keyspace.databases().map(|keyspace| persistent(keyspace)).sum();
-    shards.map(|shard| fill.measure(shard.id).to_peer(here(shard))).sum()
-}
-
-/// By a sample. The average key would not do: one large value without a deadline may outweigh all the others.
-fn volatile_bytes(keyspace: &Keyspace) -> i64 {
-    let (usage, mut wait) = (keyspace.usage(), BriefWait::default());
-    if usage.volatile <= 0 || usage.volatile >= usage.keys {
-        return if usage.volatile > 0 { usage.bytes } else { 0 };
-    }
-    let (mut left, mut keys, mut bytes) = (SAMPLED, 0, 0);
-    for number in (0..SLOTS).filter(|number| keyspace.occupied(number / 64) >> (number % 64) & 1 == 1) {
-        let Some(slot) = wait.lock(keyspace, number as u16) else { continue };
-        for record in slot.iter().take(left).map(Record::usage) {
-            (left, keys, bytes) = (left - 1, keys + record.volatile, bytes + record.bytes * record.volatile);
-        }
-        if left == 0 {
-            break;
-        }
-    }
-    usage.volatile.saturating_mul(if keys > 0 { bytes / keys } else { usage.bytes_per_key() as i64 })
+    shards.map(|shard| fill.measure(shard.id).to_peer(persistent::persistent_bytes(&shard.keyspace))).sum()
 }

@@ -3,6 +3,7 @@
 pub(crate) mod budget;
 pub(crate) mod demand;
 pub(crate) mod fit;
+pub(crate) mod persistent;
 pub(crate) mod policy;
 pub(crate) mod pressure;
 pub(crate) mod room;

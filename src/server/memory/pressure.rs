@@ -1,6 +1,6 @@
 //! When writes wait for one node's limit, and when they are refused instead. It is told how full that node is, and when.
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -17,7 +17,8 @@ pub const PATIENCE: Duration = Duration::from_secs(3);
 pub struct Pressure {
     /// Bytes above the hard limit at which writes do not wait yet.
     leeway: AtomicU64,
-    is_stuck: AtomicBool,
+    /// The limit at which writes have waited in vain, or 0. The limit may change before the next look, as when an import ends.
+    stuck_at: AtomicU64,
     seen: Mutex<Seen>,
 }
 
@@ -51,19 +52,20 @@ impl Pressure {
         let stall = seen.stall.filter(|(_, least)| used >= *least && !evicted.is_own).unwrap_or((now, used));
         *seen = Seen { limit, stall: (excess > leeway).then_some(stall) };
         self.leeway.store(leeway, Relaxed);
-        self.is_stuck.store(seen.stall.is_some_and(|(since, _)| since + PATIENCE <= now), Relaxed);
+        let is_stuck = seen.stall.is_some_and(|(since, _)| since + PATIENCE <= now);
+        self.stuck_at.store(if is_stuck { limit } else { 0 }, Relaxed);
     }
 
     /// There is no limit any more.
     pub fn lift(&self) {
         *self.seen.lock() = Seen::default();
-        self.is_stuck.store(false, Relaxed);
+        self.stuck_at.store(0, Relaxed);
     }
 
     /// The bytes above which writes wait for evictions; `None`: they have waited in vain, and are refused at the limit.
     #[inline]
     pub fn hard_limit(&self, limit: u64) -> Option<u64> {
-        (!self.is_stuck.load(Relaxed)).then(|| hard(limit).saturating_add(self.leeway.load(Relaxed)))
+        (self.stuck_at.load(Relaxed) != limit).then(|| hard(limit).saturating_add(self.leeway.load(Relaxed)))
     }
 }
 
@@ -104,6 +106,7 @@ mod tests {
             waits(0, 0, false) && waits(0, 9_000, false) && waits(4, 8_000, false) && waits(5, 8_500, false)
         );
         assert!(!waits(7, 8_200, false), "other leaders' keys come and go");
+        assert!(pressure.hard_limit(5_000).is_some(), "nobody has waited at a new limit");
         assert!(waits(8, 8_200, true) && !waits(11, 8_200, false) && waits(12, 7_000, false));
     }
 }

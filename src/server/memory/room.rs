@@ -7,6 +7,7 @@ use slotcast_command::error::CommandError;
 use slotcast_command::script::source::Script;
 use slotcast_command::spec::{Command, Flags, GrowFn, KeySpec, Run};
 use slotcast_config::setting::Live;
+use slotcast_config::sizing;
 use slotcast_keyspace::effect::Nobody;
 use slotcast_keyspace::locked::{Locked, Needs};
 use slotcast_keyspace::memory::record::Record;
@@ -19,7 +20,7 @@ use slotcast_wire::slot::slot_of;
 
 use crate::server::Server;
 use crate::server::dispatch::Dispatch;
-use crate::server::memory::budget::{Peer, REPORTS_FOLLOW, Replicas};
+use crate::server::memory::budget::{Fill, Peer, REPORTS_FOLLOW, Replicas};
 use crate::server::memory::policy::policy;
 
 /// A write that waits for room looks again after so long, if nobody wakes it: the wake-up may have come just before it waited.
@@ -58,7 +59,11 @@ impl Server {
     pub fn follow_memory_settings(&self) {
         let changed = self.budget.changed.clone();
         let (configured, clock) = (self.budget.configured.clone(), self.context.clock);
-        self.context.config.on_change(move |_| {
+        let machine_limit = sizing::machine_limit(&self.context.config.startup);
+        let import_limit = self.budget.import_limit.clone();
+        import_limit.store(self.context.config.import_limit(), Relaxed);
+        self.context.config.on_change(move |live| {
+            import_limit.store(sizing::import_limit(live, machine_limit), Relaxed);
             configured.store(clock.now(), Relaxed);
             changed.notify_one();
         });
@@ -103,11 +108,13 @@ impl Dispatch<'_> {
 
     fn room_beside(&self, shard: &Shard, peers: &[Peer]) -> Result<u64, Shortage> {
         let budget = &self.server.budget;
+        let is_importing = shard.keyspace.import.is_active();
         // An import evicts nothing, so there is nothing to wait for.
-        let policy = policy(self.maxmemory_policy).filter(|_| !shard.keyspace.import.is_active());
+        let policy = policy(self.maxmemory_policy).filter(|_| !is_importing);
         let replicas = Replicas { shards: self.shards, view: self.view.as_deref(), budget };
         let mut room = u64::MAX;
         for fill in replicas.fills(self.maxmemory, peers).filter(|fill| fill.holds(shard.id)) {
+            let fill = if is_importing { self.with_evictable_margin(fill) } else { fill };
             let is_full = fill.to_evict() > 0;
             let evicts = is_full && policy.is_some_and(|policy| replicas.can_evict(fill, policy));
             if evicts {
@@ -126,6 +133,18 @@ impl Dispatch<'_> {
             room = room.min(fill.measure(shard.id).to_own(left));
         }
         Ok(room)
+    }
+
+    /// Takes an import's margin away if the keys that a `volatile-*` policy spares would fill `maxmemory` by themselves.
+    #[cold]
+    fn with_evictable_margin<'a>(&self, fill: Fill<'a>) -> Fill<'a> {
+        let maxmemory = fill.peer.map_or(self.maxmemory, |peer| peer.limit);
+        if fill.used <= maxmemory || !policy(self.maxmemory_policy).is_some_and(|policy| policy.volatile) {
+            return fill;
+        }
+        let shards = self.shards.values().map(|shard| &shard.keyspace);
+        let persistent = fill.used as f64 * self.server.budget.persistent.of(shards, self.now);
+        if persistent as u64 > maxmemory { Fill { limit: maxmemory, ..fill } } else { fill }
     }
 
     /// Whether the write-behind queues that a script names may grow. They cannot be evicted, and would push all other keys out.

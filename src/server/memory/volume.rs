@@ -1,9 +1,7 @@
 //! What a node says of a volume that is too small for its keys, or for its `maxmemory`.
 
+use slotcast_config::sizing::VOLUME_FACTOR;
 use slotcast_raft::space::budget::DiskBudget;
-
-/// A volume should hold so many times `maxmemory`: a snapshot, the next one, and a log of twice their size.
-const VOLUME_FACTOR: u64 = 4;
 
 /// For CLUSTER HEALTH, behind the node's name.
 pub const REFUSES_GROWTH: &str = "refuses writes that add data, because its disk or those of its followers lack room. Remove keys or \

@@ -5,7 +5,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use slotcast_base::metrics::calls::Sums;
-use slotcast_config::setting::{Choice, Live};
+use slotcast_config::setting::{Choice, Live, Startup};
+use slotcast_config::sizing;
 use slotcast_keyspace::journal::queue::Sizes;
 use slotcast_keyspace::memory::discard::{Discarded, discarded};
 use slotcast_topology::PortKind;
@@ -66,6 +67,9 @@ pub struct Facts {
     /// The processor time of each serial stage, if that is measured.
     pub stages: Vec<(String, std::time::Duration)>,
     pub max_memory: u64,
+    /// The limit during an import, and the bytes of keys that the machine bears; 0: none, or unknown.
+    pub import_limit: u64,
+    pub machine_limit: u64,
     pub policy: &'static str,
     /// Of each database that has any: keys, and how many of them expire.
     pub keys: BTreeMap<u32, (u64, u64)>,
@@ -74,6 +78,7 @@ pub struct Facts {
     pub followed: Option<Followed>,
     /// Into the replicas here.
     pub import: Option<Progress>,
+    pub is_import_full: bool,
     pub has_no_replica: bool,
     pub connections: u64,
     pub rejected_connections: u64,
@@ -124,6 +129,7 @@ impl Facts {
             freed: discarded(),
             replicas: context.replicas_shown_at(kind),
             followed: context.followed(kind),
+            is_import_full: context.import_watch.is_full(context.clock.now()),
             import: Progress::of_all(context.imports().into_values()),
             has_no_replica: context.keyspaces.load().is_empty(),
             saves: context.saves.status().on_machine(&context.clock),
@@ -133,7 +139,7 @@ impl Facts {
             errors: context.metrics.errors.counts(),
             ..Self::default()
         }
-        .with_settings(&live)
+        .with_settings(&context.config.startup, &live)
         .with_keys(context, kind)
         .with_counters(context)
     }
@@ -200,10 +206,13 @@ impl Facts {
         self
     }
 
-    fn with_settings(mut self, live: &Live) -> Self {
+    fn with_settings(mut self, startup: &Startup, live: &Live) -> Self {
         self.hz = live.hz;
         self.max_clients = live.maxclients;
         self.max_memory = live.maxmemory;
+        let machine_limit = sizing::machine_limit(startup);
+        self.import_limit = sizing::import_limit(live, machine_limit);
+        self.machine_limit = machine_limit.unwrap_or(0);
         self.policy = live.maxmemory_policy.word();
         self
     }

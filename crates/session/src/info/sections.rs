@@ -97,6 +97,8 @@ fn memory(facts: &Facts) -> Vec<(String, String)> {
         "maxmemory": facts.max_memory,
         "maxmemory_human": human(facts.max_memory),
         "maxmemory_policy": facts.policy,
+        "maxmemory_import": facts.import_limit,
+        "maxmemory_machine": facts.machine_limit,
         "allocator_allocated": allocated,
         "allocator_active": active,
         "allocator_resident": held,
@@ -229,6 +231,7 @@ fn import(facts: &Facts) -> Vec<(String, String)> {
         return lines! { "import_state": if facts.has_no_replica { "unknown" } else { "none" } };
     };
     let mut lines = lines! { "import_state": import.phase.word(), "import_idle_ms": import.idle };
+    lines.extend(lines! { "import_full": u8::from(facts.is_import_full) });
     lines.extend(import.percent.into_iter().flat_map(|percent| lines! { "import_copied_percent": percent }));
     lines.extend(import.lag.into_iter().flat_map(|lag| lines! { "import_lag_ms": lag }));
     lines

@@ -11,14 +11,26 @@ use slotcast_topology::health::import::{Imports, Phase, Progress, STALLED_AFTER}
 /// A source that has sent no batch for so long has missed some, and its silence counts as lag.
 const OVERDUE: Millis = 3_000;
 
-/// Times the imports that have had no batch yet, of which the log has no time.
+/// Times what the log has no time of: imports that have had no batch yet, and refused batches.
 #[derive(Default)]
 pub struct ImportWatch {
     /// When this node first saw each shard's import with this id.
     first_seen: Mutex<BTreeMap<(GroupId, String), Millis>>,
+    /// When this node last refused a batch for lack of room.
+    refused_at: Mutex<Option<Millis>>,
 }
 
 impl ImportWatch {
+    /// Notes that a batch has found no room.
+    pub fn note_full(&self, now: Millis) {
+        *self.refused_at.lock() = Some(now);
+    }
+
+    /// Whether one has lately. The tool's heartbeats keep such an import from counting as stalled.
+    pub fn is_full(&self, now: Millis) -> bool {
+        self.refused_at.lock().is_some_and(|at| now < at + STALLED_AFTER)
+    }
+
     /// Takes the imports of all replicas here, each with the time of its log. `now` is the node's.
     pub fn look(
         &self,

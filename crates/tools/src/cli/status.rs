@@ -119,9 +119,14 @@ fn single(node: &mut Connection) -> Result<u8, String> {
         ),
     ];
     let failures: Vec<_> = failures.iter().filter(|(name, _)| value(name) == "err").collect();
-    let is_good = failures.is_empty() && !["stalled", "broken"].contains(&&*value("import_state"));
+    let is_full = value("import_full") == "1";
+    let is_good =
+        failures.is_empty() && !is_full && !["stalled", "broken"].contains(&&*value("import_state"));
     say(if is_good { "health: good" } else { "health: degraded" });
     failures.iter().for_each(|(_, sentence)| say(sentence));
+    if is_full {
+        say("It is too full for its import, which evicts no keys. Raise maxmemory.");
+    }
     import_sentence(|name| field(&report, name)).into_iter().for_each(say);
     Ok(if is_good { 0 } else { DEGRADED })
 }

@@ -36,6 +36,8 @@ pub enum ErrorKind {
     NoCluster,
     /// The server is at `maxmemory`.
     OutOfMemory,
+    /// A slotcast's disk is nearly full.
+    OutOfDisk,
     /// The key holds another type.
     WrongType,
     /// The key is absent.
@@ -87,6 +89,7 @@ const BEGINNINGS: &[(&str, ErrorKind)] = &[
     ("ERR unknown command", ErrorKind::UnknownCommand),
     ("ERR unknown subcommand", ErrorKind::UnknownSubcommand),
     ("ERR This instance has cluster support disabled", ErrorKind::NoCluster),
+    ("OOM command not allowed when the disk", ErrorKind::OutOfDisk),
     ("OOM", ErrorKind::OutOfMemory),
     ("WRONGTYPE", ErrorKind::WrongType),
     ("ERR no such key", ErrorKind::NoSuchKey),
@@ -148,6 +151,11 @@ impl ErrorKind {
     /// Whether the server has answered that the request may be sent again.
     pub fn is_passing(self) -> bool {
         matches!(self, Self::Unavailable | Self::Uncertain)
+    }
+
+    /// Whether the server lacks room, in memory or on disk.
+    pub fn is_full(self) -> bool {
+        matches!(self, Self::OutOfMemory | Self::OutOfDisk)
     }
 
     /// Whether the login is missing or wrong.

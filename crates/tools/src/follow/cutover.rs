@@ -16,6 +16,7 @@ use crate::follow::history::History;
 use crate::follow::progress::Progress;
 use crate::follow::psync;
 use crate::follow::psync::position::Point;
+use crate::follow::room::shortage::Shortage;
 use crate::follow::settings::{FENCE, Setting, Settings};
 use crate::follow::source::{Master, Source};
 use crate::follow::standing::{Id, Standing, point, shares_history};
@@ -201,6 +202,9 @@ impl Cutover<'_> {
                 follow(is_unattended)?;
                 if began.elapsed() > SILENT_WAIT && !std::mem::replace(&mut has_explained, true) {
                     self.progress.note("waiting: the target does not have everything yet");
+                    if let Some(shortage) = Shortage::find(importer) {
+                        self.progress.note(format_args!("warning: {}", shortage.advice));
+                    }
                 }
             }
             thread::sleep((began.elapsed() / 8).clamp(SHORTEST_PAUSE, LONGEST_PAUSE));

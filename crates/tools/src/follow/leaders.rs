@@ -87,6 +87,12 @@ impl Leaders {
         }
     }
 
+    /// The login, with the address of the node that has last answered for this slot, if one has.
+    pub fn last_leader(&self, slot: u16) -> Target {
+        let address = self.by_slot.get(&slot).unwrap_or(&self.target.address).clone();
+        Target { address, ..self.target.clone() }
+    }
+
     fn attempt(
         &mut self,
         slot: u16,

@@ -30,7 +30,7 @@ pub enum ImportError {
     NoImport(ServerError),
     /// A request has failed, so the import can only be aborted.
     Broken(ServerError),
-    /// It is at `maxmemory`, and has applied nothing of the batch.
+    /// Its memory or disk is full, and it has applied nothing of the batch.
     Full(ServerError),
     /// No leader has answered in time. The outcome is not known.
     Unreachable(ServerError),
@@ -56,7 +56,7 @@ impl fmt::Display for ImportError {
         match self {
             Self::Unsupported(why) => write!(f, "the target has no IMPORT command: {why}"),
             Self::Unreachable(why) => write!(f, "the target cannot be reached: {why}"),
-            Self::Full(why) => write!(f, "the target is full; raise its maxmemory and run this again: {why}"),
+            Self::Full(why) => write!(f, "the target is full: {why}"),
             Self::Broken(why) => write!(f, "the target says: {why}. Give the import up with --abort"),
             Self::NoImport(why) | Self::Refused(why) => {
                 write!(f, "the target says: {why}")
@@ -77,7 +77,7 @@ impl From<Failure> for ImportError {
             Failure::Passing(why) => Self::Unreachable(why),
             Failure::Lasting(why) if why.kind == ErrorKind::NoImport => Self::NoImport(why),
             Failure::Lasting(why) if why.kind == ErrorKind::ImportBroken => Self::Broken(why),
-            Failure::Lasting(why) if why.kind == ErrorKind::OutOfMemory => Self::Full(why),
+            Failure::Lasting(why) if why.kind.is_full() => Self::Full(why),
             Failure::Lasting(why) if why.kind == ErrorKind::UnknownCommand => Self::Unsupported(why),
             Failure::Lasting(why) => Self::Refused(why),
         }
@@ -202,6 +202,11 @@ impl Importer {
     /// The login, with the address of a node's `port` if that was found.
     pub fn target(&self) -> &Target {
         &self.leaders.target
+    }
+
+    /// The login, with the address of the node that has last answered for the first shard. The named one may be down by now.
+    pub fn live_target(&self) -> Target {
+        self.leaders.last_leader(*self.shards.ranges(0)[0].start())
     }
 
     /// Opens the import in all shards. If one refuses, the others take writes again, unless they have keys of this import.

@@ -46,6 +46,7 @@ pub fn sizes(topology: &Topology, nodes: &BTreeMap<NodeId, Known>) -> Sizes {
             }
             _ => report.maxmemory,
         };
+        let bytes = if sizes.is_importing { bytes.max(report.import_limit) } else { bytes };
         if (1..u64::MAX).contains(&bytes) {
             sizes.limits.insert(*id, Limit { bytes, evicts });
         }

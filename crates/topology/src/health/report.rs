@@ -37,6 +37,8 @@ pub struct Report {
     pub durability: Option<String>,
     /// Since version 6: its `maxmemory`; 0: it has none.
     pub maxmemory: u64,
+    /// Since version 7: the limit that replaces it during an import.
+    pub import_limit: u64,
     /// Since version 6: whether its policy lets it evict at least half of its keys.
     pub evicts: bool,
     /// Since version 6: what the keys of each of its replicas take.

@@ -8,7 +8,7 @@ use slotcast_topology::health::{Health, State, is_nearly_full};
 use tokio::time::Instant;
 
 use crate::server::admin::health::findings::Findings;
-use crate::server::admin::refusals::{check_held_requests, evicts_nothing};
+use crate::server::admin::refusals::{check_held_requests, refusal_limit};
 use crate::server::{Server, awaited_stage};
 
 /// What is wrong with this node, and what to do.
@@ -66,16 +66,11 @@ fn check_disk(server: &Server, found: &mut Findings) {
 
 fn check_memory(context: &Context, found: &mut Findings) {
     let used = context.used_memory();
-    let limit = context.config.live().maxmemory;
-    if limit == 0 || !is_nearly_full(used, limit) {
-        return;
-    }
+    let Some(limit) = refusal_limit(context).filter(|limit| is_nearly_full(used, *limit)) else { return };
     let consequence = if context.is_importing() {
         "and an import evicts no keys. Raise maxmemory."
-    } else if evicts_nothing(context) {
-        "where writes are refused. Raise maxmemory or set a maxmemory-policy, with CONFIG SET."
     } else {
-        return;
+        "where writes are refused. Raise maxmemory or set a maxmemory-policy, with CONFIG SET."
     };
     found.trouble(Impact::Memory, format!("uses all or nearly all of maxmemory, {consequence}"));
     if used >= limit {

@@ -59,7 +59,7 @@ impl Probe {
                 slots[usize::from(slot_of(key.as_bytes()))].as_ref().ok_or("not all slots are served")?;
             let mut master = Connection::open(&self.address(master.port), &self.0, PATIENCE)?;
             match master.command(&["SET", &key, "1", "EX", "60"]) {
-                Err(error) if error.kind == ErrorKind::OutOfMemory => {} // it serves, and somebody may want to make room
+                Err(error) if error.kind.is_full() => {} // it serves, and somebody may want to make room
                 written => drop(written?),
             }
             master.command(&["DEL", &key])?;

@@ -10,6 +10,7 @@ use slotcast_keyspace::rdb::payload::dump_libraries;
 use slotcast_keyspace::types::value::Value;
 
 use crate::client::failure::Failure;
+use crate::client::server_error::ServerError;
 use crate::follow::by_scan::into_slotcast::SOURCE;
 use crate::follow::by_scan::sink::{Mark, Sink};
 use crate::follow::keys::changes::Names;
@@ -32,6 +33,11 @@ pub struct Ends {
 }
 
 impl Ends {
+    /// Whether this is the refusal of a slotcast that lacks room. The source only gets reads, which a full server takes.
+    pub fn is_target_full(&self, error: &ServerError) -> bool {
+        error.kind.is_full() && self.target.is_slotcast()
+    }
+
     /// Fails if the source uses a database that the target lacks.
     pub fn check_databases(&mut self) -> Result<(), Failure> {
         self.source.databases().iter().try_for_each(|database| match self.target.select(*database) {
@@ -130,6 +136,10 @@ impl<'a> Copier<'a> {
             .inspect(|why| self.display.note(format!("scanning again: {why}")));
         if everything.is_some() || self.feed.refusal().is_some() {
             self.scanned.clear();
+        }
+        if self.scanned.is_empty() {
+            // The scan covers these keys, and a full target needs its removals first.
+            self.feed.changes.names = Names::default();
         }
         if std::mem::take(&mut self.feed.changes.groups) {
             self.scanned.clone().into_iter().try_for_each(|database| self.copy_streams(database))?;

@@ -16,10 +16,11 @@ pub const ID_PREFIX: &str = "scan-";
 /// The name of its one source.
 pub const SOURCE: &str = "scan";
 
-/// Only a target that cannot be reached is worth another attempt.
+/// Only a target that cannot be reached is worth another attempt at once.
 pub fn failure(error: ImportError) -> Failure {
     match error {
         ImportError::Unreachable(_) => Failure::passing(error),
+        ImportError::Full(why) => Failure::Lasting(why),
         _ => Failure::lasting(error),
     }
 }

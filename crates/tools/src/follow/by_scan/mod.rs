@@ -5,6 +5,7 @@
 //! tool out, and copies what has changed meanwhile.
 
 mod copier;
+mod full;
 pub mod into_redis;
 pub mod into_slotcast;
 mod requests;
@@ -17,6 +18,7 @@ use crate::client::failure::Failure;
 use crate::client::nodes::Nodes;
 use crate::client::reply::field;
 use crate::follow::by_scan::copier::{Copier, Ends};
+use crate::follow::by_scan::full::RoomWait;
 use crate::follow::by_scan::into_redis::IntoRedis;
 use crate::follow::by_scan::into_slotcast::{IntoSlotcast, SOURCE};
 use crate::follow::by_scan::sink::{Mark, Sink, Standing, await_round};
@@ -164,6 +166,7 @@ pub fn begin_at_redis(
 pub fn follow(source: Nodes, target: Nodes) -> Result<(), String> {
     let mut ends = connect(source, target)?;
     let (display, mut retries) = (Progress::new(1), Retries::default());
+    let mut room = RoomWait::default();
     // The claims that this tool replaces at once: the one that it found, and its own, which may or may not have been written.
     let (mut replaceable, mut failure) = (None::<[u64; 2]>, None);
     loop {
@@ -183,7 +186,16 @@ pub fn follow(source: Nodes, target: Nodes) -> Result<(), String> {
             retries.after(failure, |why| display.note(format!("scanning again: {why}")))?;
         }
         let [_, claim] = *replaceable.insert([mark.claim, new_claim()]);
-        failure = keep_copying(&mut ends, mark, claim, &display, &mut retries).err();
+        let ended = keep_copying(&mut ends, mark, claim, &display, || {
+            retries = Retries::default();
+            room = RoomWait::default();
+        });
+        match ended {
+            Err(Failure::Lasting(why)) if ends.is_target_full(&why) => {
+                room.wait(&mut ends, &why, &display)?
+            }
+            ended => failure = ended.err(),
+        }
     }
 }
 
@@ -204,14 +216,14 @@ fn keep_copying(
     from: Mark,
     claim: u64,
     display: &Progress,
-    retries: &mut Retries,
+    mut after_round: impl FnMut(),
 ) -> Result<(), Failure> {
     let feed = Feed::listen(&mut ends.source)?;
     let mut copier = Copier::claim(ends, feed, from, claim, display)?;
     loop {
         let began = Instant::now();
         copier.round()?;
-        *retries = Retries::default();
+        after_round();
         std::thread::sleep(began.elapsed().clamp(MIN_PAUSE, MAX_PAUSE));
     }
 }
@@ -223,7 +235,13 @@ pub fn finish(source: Nodes, target: Nodes, say: &dyn Fn(&str)) -> Result<(), St
         Standing::Absent => Err(Failure::Lasting("the target has no open import".into())),
         // An earlier attempt may have reached only some shards.
         Standing::Ended => ends.sink.end(),
-        Standing::Open(_) => last_round(&mut ends, say).and_then(|()| ends.sink.end()),
+        Standing::Open(_) => match last_round(&mut ends, say) {
+            Err(Failure::Lasting(why)) if ends.is_target_full(&why) => {
+                let shortage = full::shortage(&mut ends, &why).map_err(Failure::passing)?;
+                Err(Failure::lasting(format!("{}, and run --finish again", shortage.advice)))
+            }
+            round => round.and_then(|()| ends.sink.end()),
+        },
     })
 }
 

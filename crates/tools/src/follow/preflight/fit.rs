@@ -1,8 +1,7 @@
-//! Whether the target can take the source: it is another server, new enough and empty, with the databases, memory and commands.
+//! Whether the target can take the source: it is another server, new enough and empty, with the databases and commands.
 
 use std::collections::BTreeSet;
 
-use indicatif::HumanBytes;
 use redis_protocol::resp2::types::OwnedFrame;
 
 use crate::client::connection::{Connection, PATIENCE};
@@ -12,14 +11,11 @@ use crate::client::server_error::ErrorKind;
 use crate::client::target::{Address, Target};
 use crate::follow::preflight::commands;
 use crate::follow::preflight::findings::Findings;
-use crate::follow::preflight::room::Estimate;
 use crate::follow::preflight::server::{Server, sum};
 use crate::follow::target::ImportError;
 
 /// The first cluster version with imports.
 const IMPORT_VERSION: u64 = 6;
-/// A fuller target gets a warning, as the memory that the keys need is only estimated.
-const TIGHT_PERCENT: u64 = 70;
 /// Writes that take from one key and give to another, so that they cannot be divided among shards.
 const ACROSS_KEYS: &str = "bitop blmove brpoplpush copy geosearchstore lmove move pfmerge rename renamenx rpoplpush \
                            sdiffstore sinterstore smove sunionstore swapdb zdiffstore zinterstore zrangestore zunionstore";
@@ -70,14 +66,8 @@ pub fn explain(error: &ImportError, leaders: &[Server], findings: &mut Findings)
     }
 }
 
-/// All checks of a slotcast with so many shards, before a new import.
-pub fn check(
-    masters: &mut [Server],
-    leaders: &mut [Server],
-    shards: usize,
-    needed: &Estimate,
-    findings: &mut Findings,
-) {
+/// Checks a slotcast with so many shards, before a new import.
+pub fn check(masters: &mut [Server], leaders: &mut [Server], shards: usize, findings: &mut Findings) {
     let keys = sum(leaders.iter().map(Server::keys));
     if keys > 0 {
         let addresses = Vec::from_iter(leaders.iter().map(|leader| leader.address.to_string()));
@@ -86,12 +76,6 @@ pub fn check(
             &format!("name another, or if its keys can go, run FLUSHALL at {}", addresses.join(", ")),
         );
     }
-    let limit = |leader: &Server| {
-        ["maxmemory", "total_system_memory"]
-            .iter()
-            .find_map(|name| number(&leader.report, name).filter(|bytes| *bytes > 0))
-    };
-    let limit = leaders.iter().filter_map(limit).min();
     let Some(leader) = leaders.first_mut() else { return };
     let cluster = leader.node.attempt(&["CLUSTER", "INFO"]).unwrap_or(OwnedFrame::Null);
     if let Some(version) = number(&cluster, "cluster_version").filter(|version| *version < IMPORT_VERSION) {
@@ -99,10 +83,6 @@ pub fn check(
         findings.refuse(&cause, "complete the upgrade of all its nodes");
     }
     check_databases(masters, leader, shards, findings);
-    let (nodes, replicas) = (number(&cluster, "cluster_known_nodes"), leader.setting("cluster-copies"));
-    let capacity =
-        limit.map(|limit| capacity(limit, nodes.unwrap_or(1), replicas.unwrap_or(1), shards as u64));
-    check_memory(needed, capacity, findings);
 }
 
 fn check_databases(masters: &[Server], leader: &mut Server, shards: usize, findings: &mut Findings) {
@@ -126,35 +106,6 @@ fn check_databases(masters: &[Server], leader: &mut Server, shards: usize, findi
     }
 }
 
-/// What nodes with this limit each hold together. A shard must fit into one.
-fn capacity(limit: u64, nodes: u64, replicas: u64, shards: u64) -> u64 {
-    (limit.saturating_mul(nodes) / replicas.max(1)).min(limit.saturating_mul(shards)).max(limit)
-}
-
-fn check_memory(needed: &Estimate, capacity: Option<u64>, findings: &mut Findings) {
-    let Some(capacity) = capacity else {
-        return findings.warn("the target does not tell its memory", "give its user +info");
-    };
-    let fact = format!(
-        "the source's keys take about {} here, and the target has memory for {}",
-        HumanBytes(needed.bytes),
-        HumanBytes(capacity)
-    );
-    let remedy = "raise its maxmemory or add nodes, as nothing is evicted during an import";
-    if needed.bytes > capacity {
-        findings.refuse(&fact, remedy);
-    } else if needed.bytes > capacity / 100 * TIGHT_PERCENT {
-        findings.warn(&fact, remedy);
-    } else {
-        findings.remarks.push(fact);
-    }
-    if let Some(doubt) = &needed.doubt {
-        findings
-            .remarks
-            .push(format!("{doubt}; the source's own sizes stand in, and compressed values take more here"));
-    }
-}
-
 /// For a source whose clients need not keep to one slot, and a target with several shards.
 pub fn check_keys_together(masters: &[Server], findings: &mut Findings) {
     let used = BTreeSet::from_iter(masters.iter().flat_map(|master| commands::used(&master.report)));
@@ -165,18 +116,5 @@ pub fn check_keys_together(masters: &[Server], findings: &mut Findings) {
             "the source has run {names}, and such a write across shards or databases stops the import"
         );
         findings.warn(&cause, &format!("unless its keys share a hash tag, {ONE_SHARD}"));
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn replicas_and_shards_bound_the_capacity() {
-        assert_eq!(capacity(10, 1, 3, 1), 10);
-        assert_eq!(capacity(10, 3, 3, 3), 10);
-        assert_eq!(capacity(10, 6, 3, 6), 20);
-        assert_eq!(capacity(10, 6, 3, 1), 10);
     }
 }

@@ -5,6 +5,7 @@ mod cost;
 pub mod findings;
 mod fit;
 mod libraries;
+mod memory;
 mod modules;
 mod older_target;
 mod replication;
@@ -75,8 +76,9 @@ impl Preflight<'_> {
             (Err(why), _) => findings.refuse(&format!("the target: {why}"), "see `slotcast status URL`"),
             (Ok(mut leaders), Start::New(shards)) => {
                 let needed = room::estimate(&masters, self.source.login(), Instant::now() + SAMPLE_TIME);
-                fit::check(&mut masters, &mut leaders, shards, &needed, findings);
                 libraries::check(&mut masters, &mut leaders, self.spool_dir.is_none(), findings);
+                fit::check(&mut masters, &mut leaders, shards, findings);
+                memory::check(&masters, self.target, shards, &needed, findings);
                 if shards > 1 && !self.source.is_cluster() {
                     fit::check_keys_together(&masters, findings);
                 }

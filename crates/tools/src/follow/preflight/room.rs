@@ -39,6 +39,8 @@ const TABLE_BYTES: usize = 14;
 #[derive(Debug, PartialEq)]
 pub struct Estimate {
     pub bytes: u64,
+    /// The share of them in keys without a deadline.
+    pub persistent_share: f64,
     /// Why some or all of that is only the size in the source.
     pub doubt: Option<String>,
 }
@@ -48,8 +50,8 @@ struct Listed {
     master: usize,
     database: u64,
     name: Vec<u8>,
-    /// Whether most keys of its database have a deadline.
-    expires: bool,
+    /// The share of its database's keys that have a deadline.
+    volatile_share: f64,
     /// Its bytes in the source, which extrapolates them from five elements. For a compressed list that gives several times too many.
     size: u64,
     /// How many keys it stands for.
@@ -66,15 +68,24 @@ struct Ratio {
 /// Turns to no further key after the deadline, and goes by what it has seen until then.
 pub fn estimate(masters: &[Server], login: &Target, deadline: Instant) -> Estimate {
     let dataset = sum(masters.iter().map(Server::dataset));
+    let volatile = masters
+        .iter()
+        .flat_map(|master| master.databases().into_keys().map(|database| volatile_keys(master, database)));
+    let persistent_share = 1.0 - sum(volatile) as f64 / sum(masters.iter().map(Server::keys)).max(1) as f64;
+    let unsampled = Estimate { bytes: dataset, persistent_share, doubt: None };
     let is_slotcast = |master: &Server| matches!(master.product(), Some(("slotcast", _)));
     if dataset == 0 || masters.iter().any(is_slotcast) {
-        return Estimate { bytes: dataset, doubt: None };
+        return unsampled;
     }
     let mut sampler = Sampler { masters, login, deadline, connections: BTreeMap::new() };
     sampler.estimate(dataset).unwrap_or_else(|why| Estimate {
-        bytes: dataset,
         doubt: Some(format!("no sample could be read ({why})")),
+        ..unsampled
     })
+}
+
+fn volatile_keys(master: &Server, database: u64) -> u64 {
+    field(&master.report, &format!("db{database}")).and_then(|counts| part(&counts, "expires")).unwrap_or(0)
 }
 
 /// It has connections of its own, since a failure leaves replies unread.
@@ -92,19 +103,33 @@ impl Sampler<'_> {
         let stood_for = Vec::from_iter(listed.iter().map(|key| key.size as f64 * key.weight));
         let mut measured = BTreeMap::new();
         let mut ratios = Vec::new();
+        let mut volatile = 0.0;
         for at in choose(&stood_for) {
             if Instant::now() >= self.deadline {
                 break;
             }
+            let chance = self.chance_of_deadline(&listed[at])?;
+            volatile += chance;
             ratios.push(match measured.entry(at) {
                 Entry::Occupied(known) => *known.get(),
-                Entry::Vacant(new) => *new.insert(self.measure(&listed[at])?),
+                Entry::Vacant(new) => *new.insert(self.measure(&listed[at], chance > 0.5)?),
             });
         }
         if ratios.is_empty() {
             return Err("no key was found in time".into());
         }
-        Ok(extrapolate(dataset, stood_for.iter().sum(), &ratios))
+        let persistent_share = 1.0 - volatile / ratios.len() as f64;
+        Ok(Estimate { persistent_share, ..extrapolate(dataset, stood_for.iter().sum(), &ratios) })
+    }
+
+    /// 1 if the key has a deadline, and 0 if not. Where the source does not tell, the share of such keys in its database.
+    fn chance_of_deadline(&mut self, key: &Listed) -> Result<f64, String> {
+        match self.connection(key.master, key.database)?.attempt(&[b"PEXPIRETIME", &*key.name]) {
+            Ok(OwnedFrame::Integer(-1)) => Ok(0.0),
+            Ok(OwnedFrame::Integer(0..)) => Ok(1.0),
+            Ok(_) | Err(Failure::Lasting(_)) => Ok(key.volatile_share),
+            Err(Failure::Passing(why)) => Err(why.into()),
+        }
     }
 
     fn connection(&mut self, master: usize, database: u64) -> Result<&mut Connection, String> {
@@ -137,11 +162,10 @@ impl Sampler<'_> {
                 }
                 let wanted = keys.saturating_mul(LISTED_KEYS).div_ceil(all_keys);
                 let sizes = list(self.connection(master, database)?, wanted, deadline)?;
-                let counts = field(&server.report, &format!("db{database}")).unwrap_or_default();
-                let expires = part::<u64>(&counts, "expires") > Some(keys / 2);
+                let volatile_share = volatile_keys(server, database) as f64 / keys as f64;
                 let weight = keys as f64 / sizes.len() as f64;
                 for (name, size) in sizes {
-                    listed.push(Listed { master, database, name, expires, size, weight });
+                    listed.push(Listed { master, database, name, volatile_share, size, weight });
                 }
             }
         }
@@ -149,7 +173,7 @@ impl Sampler<'_> {
     }
 
     /// `None`: the value is too large, unreadable or gone.
-    fn measure(&mut self, key: &Listed) -> Result<Option<Ratio>, String> {
+    fn measure(&mut self, key: &Listed, expires: bool) -> Result<Option<Ratio>, String> {
         if key.size > MAX_VALUE_BYTES {
             return Ok(None);
         }
@@ -163,7 +187,7 @@ impl Sampler<'_> {
         let exact = size(&node.command(&[b"MEMORY", &b"USAGE"[..], &key.name, b"SAMPLES", b"0"])?);
         let Some(exact @ ..=MAX_VALUE_BYTES) = exact else { return Ok(None) };
         let payload = node.command(&[b"DUMP", &*key.name])?;
-        let expires_at = key.expires.then_some(1);
+        let expires_at = expires.then_some(1);
         let record = match restore(bytes(&payload), NEWEST) {
             Ok(Value::Bytes(value)) => Record::inline(&key.name, &value, expires_at),
             Ok(value) => Record::of(&key.name, value, expires_at),
@@ -238,7 +262,7 @@ fn extrapolate(dataset: u64, covered: f64, ratios: &[Option<Ratio>]) -> Estimate
     let doubt = is_doubtful.then(|| {
         format!("{:.0} % of that was not measured, such as large or rare values", assumed / bytes * 100.0)
     });
-    Estimate { bytes: bytes.round() as u64, doubt }
+    Estimate { bytes: bytes.round() as u64, persistent_share: 1.0, doubt }
 }
 
 #[cfg(test)]

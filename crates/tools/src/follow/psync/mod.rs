@@ -55,6 +55,7 @@ pub fn follow(
         tool: rand::random(),
         batches: 0.into(),
         copies: Permits(PARALLEL_COPIES.into()),
+        full: Default::default(),
         large_commands: Permits(1.into()),
     };
     std::thread::scope(|scope| {

@@ -14,6 +14,7 @@ use crate::follow::psync::resume::Plan;
 use crate::follow::psync::state::{End, Import, Session, TICK};
 use crate::follow::psync::{link, replay, sender, watch};
 use crate::follow::rewrite::Rewriter;
+use crate::follow::room::shortage;
 use crate::follow::target::{Importer, Phase};
 
 /// Sending threads of all masters together. Up to this number, each master has one for each shard.
@@ -108,6 +109,7 @@ fn show(import: &Import<'_>, session: &Session) -> bool {
             upstream.trouble.clone().or_else(|| upstream.lag.silence(Instant::now()).map(silent))
         };
         match (progress.phase, trouble) {
+            _ if import.full.is_current(Instant::now()) => import.progress.waiting(name, shortage::WAITING),
             (Phase::Copying, _) => import.progress.copying(name, progress.done, progress.total, Unit::Keys),
             (Phase::Following, Some(why)) => import.progress.waiting(name, &why),
             (Phase::Following, None) => {

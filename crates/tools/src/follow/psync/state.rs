@@ -14,6 +14,7 @@ use crate::follow::psync::lag::Lag;
 use crate::follow::psync::outbox::Outbox;
 use crate::follow::psync::position::Point;
 use crate::follow::psync::spool::Spool;
+use crate::follow::room::shortage::Notice;
 use crate::follow::settings::Settings;
 use crate::follow::source::{Master, Source};
 use crate::follow::target::ImportError;
@@ -43,6 +44,8 @@ pub struct Import<'a> {
     pub copies: Permits,
     /// For holding a large command in memory.
     pub large_commands: Permits,
+    /// What has been said of a full target.
+    pub full: Notice,
 }
 
 impl Import<'_> {

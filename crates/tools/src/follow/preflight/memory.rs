@@ -1,0 +1,101 @@
+//! Whether the source's keys fit into the target's memory, during the import and after it.
+
+use indicatif::HumanBytes;
+
+use crate::client::nodes::Nodes;
+use crate::client::reply::{field, number, setting};
+use crate::client::target::Target;
+use crate::follow::preflight::findings::Findings;
+use crate::follow::preflight::room::Estimate;
+use crate::follow::preflight::server::Server;
+use crate::follow::room::limits::{Evicts, Limits, UNLIMITED, reports};
+
+/// Keys that fill more of their room get a warning, because their size is only estimated.
+const TIGHT_PERCENT: u64 = 90;
+/// They fill this much of the size that is advised.
+const ADVISED_PERCENT: u64 = 85;
+
+/// Checks a slotcast with so many shards, before a new import.
+pub fn check(masters: &[Server], target: &Target, shards: usize, needed: &Estimate, findings: &mut Findings) {
+    let asked =
+        Nodes::ask(target.clone()).ok().and_then(|nodes| Some((Limits::of(&reports(&nodes))?, nodes)));
+    let Some((limits, nodes)) = asked else {
+        return findings.warn("the target does not tell its memory", "give its user +info");
+    };
+    let count =
+        nodes.command(&["CLUSTER", "INFO"]).ok().and_then(|info| number(&info, "cluster_known_nodes"));
+    let replicas = nodes.command(&["CONFIG", "GET", "cluster-copies"]).ok().and_then(|reply| setting(&reply));
+    let share = fullest_share(count.unwrap_or(1), replicas.unwrap_or(1), shards as u64);
+    let bytes = needed.bytes as f64 * share;
+    judge(bytes as u64, (bytes * needed.persistent_share) as u64, &limits, findings);
+    if let Some(doubt) = &needed.doubt {
+        findings
+            .remarks
+            .push(format!("{doubt}; the source's own sizes stand in, and compressed values take more here"));
+    }
+    check_policy(masters, &limits, findings);
+}
+
+/// The share of all keys on the node with the most replicas, if the shards are of one size.
+fn fullest_share(nodes: u64, replicas: u64, shards: u64) -> f64 {
+    let held = shards.saturating_mul(replicas).div_ceil(nodes.max(1));
+    held.min(shards) as f64 / shards.max(1) as f64
+}
+
+/// A node is to take `bytes`, of which `persistent` have no deadline.
+fn judge(bytes: u64, persistent: u64, limits: &Limits, findings: &mut Findings) {
+    let remedy = limits.remedy((bytes / ADVISED_PERCENT).saturating_mul(100));
+    let size = format!("the source's keys take about {} on a node of the target", HumanBytes(bytes));
+    let fact = format!("{size}, which has room for {} during an import", HumanBytes(limits.room()));
+    let maxmemory = HumanBytes(limits.maxmemory);
+    if bytes > limits.room() {
+        return findings.refuse(&fact, &remedy);
+    }
+    if limits.evicts == Evicts::Volatile && persistent > limits.maxmemory {
+        let cause = format!(
+            "{size}. Those without a TTL, which its policy never evicts, take {}, and its maxmemory is {maxmemory}",
+            HumanBytes(persistent)
+        );
+        return findings.refuse(&cause, &remedy);
+    }
+    if bytes > limits.machine {
+        findings.warn(&format!("{size}, whose memory bears only {}", HumanBytes(limits.machine)), &remedy);
+    } else if bytes > limits.room() / 100 * TIGHT_PERCENT {
+        findings.warn(&format!("{fact}, so the import may have to wait for more"), &remedy);
+    } else {
+        findings.remarks.push(fact);
+    }
+    if bytes > limits.maxmemory {
+        let excess = HumanBytes(bytes - limits.maxmemory);
+        findings
+            .remarks
+            .push(format!("after --finish it evicts about {excess}, down to its maxmemory of {maxmemory}"));
+    }
+}
+
+/// A cache's application keeps adding keys, and counts on their eviction.
+fn check_policy(masters: &[Server], limits: &Limits, findings: &mut Findings) {
+    let evicts_more = |master: &&Server| {
+        number(&master.report, "maxmemory") > Some(0) && Evicts::of(&master.report) > limits.evicts
+    };
+    let policy =
+        masters.iter().find(evicts_more).and_then(|master| field(&master.report, "maxmemory_policy"));
+    if let Some(policy) = policy.filter(|_| limits.maxmemory != UNLIMITED) {
+        findings.warn(
+            "the source evicts keys that the target would keep, so the target may fill up and refuse writes",
+            &format!("run `CONFIG SET maxmemory-policy {policy}` on each of its nodes"),
+        );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_node_with_the_most_replicas_counts() {
+        let layouts = [(1, 3, 1), (3, 3, 3), (6, 3, 6), (6, 3, 1), (4, 3, 2), (4, 3, 4)];
+        let shares = layouts.map(|(nodes, replicas, shards)| fullest_share(nodes, replicas, shards));
+        assert_eq!(shares, [1.0, 1.0, 0.5, 1.0, 1.0, 0.75]);
+    }
+}
