@@ -1,21 +1,13 @@
 //! The event `backup`: the operator's tools save the keys while the clients work, and restore them when those have ended.
 
-use std::net::SocketAddr;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use tokio::process::Command;
-use tokio::time::timeout;
-
-use crate::connection::ask;
 use crate::matrix::fleet::Fleet;
-use crate::matrix::scene::{Case, HANG};
+use crate::matrix::operator::{PATIENCE, address, audit, flush, tool};
+use crate::matrix::scene::Case;
 use crate::matrix::selection::Run;
-use crate::matrix::setup::{State, Way};
+use crate::matrix::setup::State;
 use crate::members;
-use crate::node::standalone_address;
-
-/// For one run of a tool.
-const PATIENCE: Duration = Duration::from_secs(90);
 
 /// Each workload's [audit](crate::matrix::workloads::Workload::audit) just before a backup, and just after it.
 pub struct Backup {
@@ -39,11 +31,7 @@ impl Backup {
     /// Replaces all keys by the backup's, which must be those of a moment between the two audits.
     pub async fn restore(&self, run: &Run, fleet: &Fleet, cases: &[Case]) -> Result<(), String> {
         *fleet.scene.phase.borrow_mut() = "at the restore".into();
-        let whole = standalone_address(fleet.nodes[fleet.scene.entry.get()].address);
-        ask(whole, &["FLUSHALL"], HANG).await;
-        if audit(run, cases).await.iter().flatten().any(|figure| *figure != 0) {
-            return Err("FLUSHALL has left keys".into());
-        }
+        flush(run, fleet, cases).await?;
         if run.setup.has(State::Full) {
             // A cache at its limit evicts, and a restore that loses keys so fails.
             for node in &fleet.nodes {
@@ -62,30 +50,6 @@ impl Backup {
     }
 }
 
-async fn audit(run: &Run, cases: &[Case]) -> Vec<Vec<i64>> {
-    let mut figures = Vec::new();
-    for (workload, case) in run.workloads.iter().zip(cases) {
-        figures.push((workload.audit)(case.clone()).await);
-    }
-    figures
-}
-
-fn address(fleet: &Fleet) -> SocketAddr {
-    let node = fleet.nodes[fleet.scene.entry.get()].address;
-    if fleet.scene.setup.way == Way::Cluster { node } else { standalone_address(node) }
-}
-
 fn folder(fleet: &Fleet) -> String {
     fleet.nodes[0].dir.with_file_name("backup").display().to_string()
-}
-
-async fn tool(fleet: &Fleet, words: &[&str]) -> Result<(), String> {
-    let ran = timeout(PATIENCE, Command::new(&fleet.server).args(words).kill_on_drop(true).output()).await;
-    let why = match ran {
-        Ok(Ok(output)) if output.status.success() => return Ok(()),
-        Ok(Ok(output)) => String::from_utf8_lossy(&output.stderr).trim().to_owned(),
-        Ok(Err(error)) => error.to_string(),
-        Err(_) => "it does not end".to_owned(),
-    };
-    Err(format!("slotcast {}: {why}", words.join(" ")))
 }

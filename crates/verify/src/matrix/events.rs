@@ -51,7 +51,7 @@ impl Director<'_> {
         let (way, event, entry) = (scene.setup.way, scene.setup.event, scene.entry.get());
         let leader = if way.is_single() { entry } else { fleet.leader().await? };
         let mut victims = match event {
-            Event::None | Event::Backup => Vec::new(),
+            Event::None | Event::Backup | Event::Import => Vec::new(),
             Event::Slowdisk | Event::Hungdisk | Event::Nospace => vec![leader, fleet.follower().await?],
             Event::Add => vec![fleet.nodes.len() - 1],
             Event::Reshard => vec![leader],
@@ -94,7 +94,7 @@ impl Director<'_> {
 
     async fn hit(&self, event: Event, victim: usize) -> Result<(), String> {
         match event {
-            Event::None | Event::Backup => Ok(()),
+            Event::None | Event::Backup | Event::Import => Ok(()),
             Event::Kill | Event::Stop => {
                 self.end(victim, event == Event::Stop).await?;
                 self.others_serve().await;

@@ -46,6 +46,8 @@ pub struct Site<'a> {
 /// The nodes of one run.
 pub struct Fleet {
     pub nodes: Vec<Node>,
+    /// A single node without limits, which only [`Event::Import`] starts. Such a run leaves the last address free.
+    pub spare: Node,
     /// The server's binary.
     pub server: PathBuf,
     pub scene: Rc<Scene>,
@@ -66,7 +68,7 @@ impl Fleet {
             Way::Relay => REPLICAS + 1,
             _ => REPLICAS + usize::from(setup.event == Event::Remove),
         };
-        let node = |index: usize| {
+        let node = |setup: &Setup, index: usize| {
             let address = match site.network {
                 Some(_) => SocketAddr::new(network::address(index), site.port),
                 None => SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), site.port + index as u16),
@@ -85,12 +87,15 @@ impl Fleet {
             }
             node
         };
-        let nodes: Vec<Node> = (0..founders + usize::from(setup.event == Event::Add)).map(node).collect();
+        let nodes: Vec<Node> =
+            (0..founders + usize::from(setup.event == Event::Add)).map(|index| node(setup, index)).collect();
+        let spare = node(&Setup { way: Way::Single, event: Event::None, states: Vec::new() }, MAX_NODES - 1);
         let addresses = nodes.iter().map(|node| node.address).collect();
         let scene = Rc::new(Scene::new(setup.clone(), addresses, site.node_library.into(), seed));
         scene.avoided.borrow_mut().extend(founders..nodes.len());
         Fleet {
             nodes,
+            spare,
             server: site.server.into(),
             case: Case::new(&scene),
             scene,

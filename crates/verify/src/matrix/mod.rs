@@ -10,8 +10,10 @@ mod events;
 mod fleet;
 mod gaps;
 mod health;
+mod import;
 mod ledger;
 mod link;
+mod operator;
 mod scene;
 mod selection;
 mod setup;
@@ -151,6 +153,7 @@ async fn work(run: &Run, fleet: &Fleet, cases: &[Case], network: Option<&Network
     }
     let played = match run.setup.event {
         Event::Backup => Backup::take(run, fleet, cases).await.map(Some),
+        Event::Import => import::copy_out(fleet, cases).await.map(|()| None),
         _ => Director { fleet, network, cases }.play().await.map(|()| None),
     };
     *fleet.scene.phase.borrow_mut() = "at the end".into();
@@ -171,6 +174,9 @@ async fn work(run: &Run, fleet: &Fleet, cases: &[Case], network: Option<&Network
     background.shutdown().await;
     if let Some(backup) = played? {
         backup.restore(run, fleet, cases).await?;
+    }
+    if run.setup.event == Event::Import {
+        import::move_back(run, fleet, cases).await?;
     }
     if is_cluster { health::lose_a_node(fleet).await } else { Ok(()) }
 }

@@ -8,13 +8,14 @@ use crate::matrix::setup::{Event, Setup, State, Way, word};
 use crate::matrix::workloads::{WORKLOADS, Workload};
 
 /// The gate's selection. It has every value at least once.
-const GATE: [&str; 19] = [
+const GATE: [&str; 20] = [
     "single-stop-db-huge",
     "journal-kill-full-user",
     "journal-disk-db",
     "cluster-stop-shards-user-early",
     "cluster-reshard-shards-early",
     "cluster-kill-full",
+    "cluster-import-shards-full",
     "cluster-slowdisk-shards",
     "leader-hungdisk",
     "leader-remove-db-early",
@@ -137,7 +138,7 @@ mod tests {
     fn the_gate_has_every_value() {
         let values = |runs: &[Run]| runs.iter().flat_map(Run::cells).flatten().collect::<BTreeSet<_>>();
         let all = values(&possible());
-        assert_eq!(all.len(), 7 + 14 + 2 * 7 + WORKLOADS.len());
+        assert_eq!(all.len(), 7 + 15 + 2 * 7 + WORKLOADS.len());
         assert_eq!(values(&select(&[]).unwrap()), all);
     }
 
@@ -154,7 +155,7 @@ mod tests {
                 "{first} {second}"
             );
         }
-        assert!(runs.len() <= 83, "{} runs take too long", runs.len());
+        assert!(runs.len() <= 90, "{} runs take too long", runs.len());
     }
 
     #[test]

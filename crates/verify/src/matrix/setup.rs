@@ -63,6 +63,8 @@ pub enum Event {
     Zone,
     /// A backup is taken through it. That is restored when the clients have ended.
     Backup,
+    /// The keys are followed to a spare node through it, and imported again when the clients have ended.
+    Import,
 }
 
 impl Event {
@@ -80,7 +82,13 @@ impl Event {
     pub fn is_planned(self) -> bool {
         matches!(
             self,
-            Event::None | Event::Stop | Event::Add | Event::Remove | Event::Reshard | Event::Backup
+            Event::None
+                | Event::Stop
+                | Event::Add
+                | Event::Remove
+                | Event::Reshard
+                | Event::Backup
+                | Event::Import
         )
     }
 }
@@ -142,8 +150,10 @@ impl Setup {
 
     /// Why these values do not go together.
     pub fn conflict(&self) -> Option<&'static str> {
-        let suits_one_node =
-            matches!(self.event, Event::None | Event::Stop | Event::Kill | Event::Disk | Event::Backup);
+        let suits_one_node = matches!(
+            self.event,
+            Event::None | Event::Stop | Event::Kill | Event::Disk | Event::Backup | Event::Import
+        );
         if self.way.is_single() && (self.has(State::Shards) || self.has(State::Early) || !suits_one_node) {
             Some("a single node has no shards and no peers")
         } else if self.way == Way::Single && !self.event.is_planned() {
