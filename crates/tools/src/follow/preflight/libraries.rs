@@ -21,7 +21,7 @@ type Texts = BTreeSet<Vec<u8>>;
 
 /// Before a new import. `is_by_scan`: the source's libraries will replace the target's own, instead of joining them.
 pub fn check(masters: &mut [Server], leaders: &mut [Server], is_by_scan: bool, findings: &mut Findings) {
-    let version = leaders.first_mut().and_then(format_version).unwrap_or(NEWEST);
+    let version = leaders.first_mut().and_then(Server::format_version).unwrap_or(NEWEST);
     if version < VALKEY_SINCE && masters.iter().any(|master| matches!(master.product(), Some(("Valkey", _))))
     {
         findings.warn(
@@ -41,17 +41,6 @@ pub fn check(masters: &mut [Server], leaders: &mut [Server], is_by_scan: bool, f
     if let Err(error) = started {
         findings.warn(&format!("the function libraries are not checked ({error})"), "run the checks again");
     }
-}
-
-/// A cluster's version is that of its oldest node. A single node's is the second number of its release.
-fn format_version(leader: &mut Server) -> Option<u16> {
-    if let Ok(cluster) = leader.node.attempt(&["CLUSTER", "INFO"])
-        && let Some(version) = number(&cluster, "cluster_version")
-    {
-        return version.try_into().ok();
-    }
-    let (_, (_, minor)) = leader.release()?;
-    minor.try_into().ok()
 }
 
 fn texts_of(servers: &mut [Server], findings: &mut Findings) -> Texts {

@@ -2,7 +2,7 @@
 
 use slotcast_command::json::semantics::REDIS_SINCE;
 
-use crate::client::reply::{lines, number, part};
+use crate::client::reply::{lines, part};
 use crate::follow::preflight::findings::Findings;
 use crate::follow::preflight::server::Server;
 
@@ -15,7 +15,7 @@ pub fn check(masters: &[Server], leader: &mut Server, findings: &mut Findings) {
     if !masters.iter().any(has_json) {
         return;
     }
-    let Some(version) = format_version(leader).filter(|version| *version < REDIS_SINCE.into()) else {
+    let Some(version) = leader.format_version().filter(|version| *version < REDIS_SINCE) else {
         return;
     };
     let cause =
@@ -34,11 +34,4 @@ pub fn check(masters: &[Server], leader: &mut Server, findings: &mut Findings) {
 fn has_json(master: &Server) -> bool {
     let modules = lines(&master.report, "module");
     modules.iter().any(|(_, line)| matches!(part::<String>(line, "name").as_deref(), Some("ReJSON" | "json")))
-}
-
-/// That of its cluster, or a single node's own, which is the second number of its release.
-fn format_version(leader: &mut Server) -> Option<u64> {
-    let cluster = leader.node.attempt(&["CLUSTER", "INFO"]).ok();
-    let (_, (_, own)) = leader.release()?;
-    Some(cluster.and_then(|report| number(&report, "cluster_version")).unwrap_or(own.into()))
 }

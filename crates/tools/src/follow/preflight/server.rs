@@ -46,6 +46,17 @@ impl Server {
         Some((product, (numbers.next()?.ok()?, numbers.next()?.ok()?)))
     }
 
+    /// Of a slotcast node: that of its cluster's oldest node, or for a single node the second number of its release.
+    pub fn format_version(&mut self) -> Option<u16> {
+        if let Ok(cluster) = self.node.attempt(&["CLUSTER", "INFO"])
+            && let Some(version) = number(&cluster, "cluster_version")
+        {
+            return version.try_into().ok();
+        }
+        let (_, (_, minor)) = self.release()?;
+        minor.try_into().ok()
+    }
+
     /// The count of keys in each database that has any.
     pub fn databases(&self) -> BTreeMap<u64, u64> {
         let count = |(name, value): (String, String)| Some((name.parse().ok()?, part(&value, "keys")?));
