@@ -27,6 +27,15 @@ pub struct Split<'a> {
 }
 
 impl<'a> Split<'a> {
+    /// For a request that is yet to execute under these `rules`. A fault of one part must keep the others from executing too.
+    pub fn validated(command: &'a Command, args: Args<'a>, rules: u16) -> Result<Split<'a>, CommandError> {
+        let split = Self::of(command, args)?;
+        if let Some(validate) = command.validates {
+            validate(args, rules)?;
+        }
+        Ok(split)
+    }
+
     /// An error is the request's reply.
     pub fn of(command: &'a Command, args: Args<'a>) -> Result<Split<'a>, CommandError> {
         let step = command.key_step();
@@ -34,9 +43,6 @@ impl<'a> Split<'a> {
         let behind = last.map_or(1, |last| last as usize + step);
         if behind > args.len() {
             return Err(CommandError::arity(command.name));
-        }
-        if let Some(validate) = command.validates {
-            validate(args)?;
         }
         let mut places = BTreeMap::<u16, Vec<usize>>::new();
         for at in (1..behind).step_by(step) {

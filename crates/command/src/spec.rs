@@ -43,8 +43,8 @@ pub type GrowFn = for<'a> fn(Args<'a>, usize, usize) -> Result<usize, CommandErr
 /// `u64::MAX`: that cannot be told until they have executed. A request with several keys is asked about one at a time.
 pub type AllocateFn = for<'a> fn(&Locked<'_>, Args<'a>, u64) -> u64;
 
-/// Finds the faults of a request that depend on no key.
-pub type ValidateFn = for<'a> fn(Args<'a>) -> Outcome;
+/// Finds the faults of a request that depend on no key, under the rules of a format version.
+pub type ValidateFn = for<'a> fn(Args<'a>, u16) -> Outcome;
 
 /// Who executes a command.
 #[derive(Clone, Copy)]

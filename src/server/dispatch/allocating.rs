@@ -134,11 +134,11 @@ impl Dispatch<'_> {
                 let (hash, count) = (keyspace.hash(args.at(1)), args.len() as u64);
                 let own = added.get(&hash).copied().unwrap_or(0);
                 let ahead = own + self.server.budget.items_ahead(hash);
-                let mut one = measure((keyspace, now), allocates, args, ahead);
+                let mut one = self.measure((keyspace, now), allocates, args, ahead);
                 if self.intake.may_remove {
                     let is_unknown = self.intake.replaces_any || self.intake.replaced.contains(&hash);
                     one.bytes =
-                        one.bytes.max(measure((&EMPTY, now), allocates, args, is_unknown.into()).bytes);
+                        one.bytes.max(self.measure((&EMPTY, now), allocates, args, is_unknown.into()).bytes);
                 }
                 sum = Allocation { bytes: sum.bytes.saturating_add(one.bytes), held: sum.held.max(one.held) };
                 items.push((hash, count));
@@ -175,15 +175,15 @@ impl Dispatch<'_> {
                     overlay.iter().for_each(|overlay| overlay.take(beneath, slot_of(key), key));
                     let place = (overlay.map_or(beneath, Overlay::keyspace), now);
                     let ahead = self.server.budget.items_ahead(beneath.hash(key));
-                    let next = measure(place, allocates, args, 0);
+                    let next = self.measure(place, allocates, args, 0);
                     // Waiting until nothing is under way for a key might take for ever.
-                    let later = (ahead > 0).then(|| measure(place, allocates, args, ahead));
+                    let later = (ahead > 0).then(|| self.measure(place, allocates, args, ahead));
                     let later =
                         later.filter(|later| (next.bytes..u64::MAX).contains(&later.bytes)).unwrap_or(next);
                     for (which, one) in [next, later].into_iter().enumerate().filter(|(_, one)| one.bytes > 0)
                     {
                         sums[which] = sums[which].saturating_add_unsigned(one.bytes);
-                        let held = measure((beneath, now), |_, _, _| 0, args, 0).held;
+                        let held = self.measure((beneath, now), |_, _, _| 0, args, 0).held;
                         peaks[which] =
                             peaks[which].max(Allocation { bytes: sums[which].max(0) as u64, held });
                     }
@@ -194,35 +194,39 @@ impl Dispatch<'_> {
             }
             if named_keys(command, args).is_none_or(|mut named| named.any(|key| keys.contains(key))) {
                 let overlay = overlays.entry(beneath.number).or_insert_with(|| Overlay::over(beneath));
-                execute_on(overlay, (beneath, (command, args)), now);
+                self.execute_on(overlay, (beneath, (command, args)), now);
             }
         }
         peaks
     }
-}
 
-/// Of a request with one key.
-fn measure(
-    (keyspace, now): (&Keyspace, Millis),
-    allocates: AllocateFn,
-    args: Args<'_>,
-    ahead: u64,
-) -> Allocation {
-    Allocation::of(
-        allocates,
-        &Locked::new(keyspace, &Needs::Slot(slot_of(args.at(1))), now, 0, &Nobody),
-        args,
-        ahead,
-    )
-}
+    /// Of a request with one key.
+    fn measure(
+        &self,
+        (keyspace, now): (&Keyspace, Millis),
+        allocates: AllocateFn,
+        args: Args<'_>,
+        ahead: u64,
+    ) -> Allocation {
+        let keys = self.lock_for_estimate(keyspace, &Needs::Slot(slot_of(args.at(1))), now);
+        Allocation::of(allocates, &keys, args, ahead)
+    }
 
-/// Scripts are left out: they ask for room at each call.
-fn execute_on(overlay: &Overlay, (beneath, (command, args)): Write<'_>, now: Millis) {
-    if let (Some(keys), Ok(needs)) = (named_keys(command, args), needs(command, args)) {
-        keys.for_each(|key| overlay.take(beneath, slot_of(key), key));
-        let locked = Locked::new(overlay.keyspace(), &needs, now, 0, &Nobody);
-        execute_imported(command, &mut [locked], args, &mut Reply::new(&mut Vec::new(), Proto::Resp2));
-    } else if matches!(command.name, "flushall" | "flushdb") {
-        (0..SLOTS as u16).for_each(|slot| overlay.hide_all(beneath, slot));
+    /// Scripts are left out: they ask for room at each call.
+    fn execute_on(&self, overlay: &Overlay, (beneath, (command, args)): Write<'_>, now: Millis) {
+        if let (Some(keys), Ok(needs)) = (named_keys(command, args), needs(command, args)) {
+            keys.for_each(|key| overlay.take(beneath, slot_of(key), key));
+            let locked = self.lock_for_estimate(overlay.keyspace(), &needs, now);
+            execute_imported(command, &mut [locked], args, &mut Reply::new(&mut Vec::new(), Proto::Resp2));
+        } else if matches!(command.name, "flushall" | "flushdb") {
+            (0..SLOTS as u16).for_each(|slot| overlay.hide_all(beneath, slot));
+        }
+    }
+
+    /// During an upgrade, a write may add more under the cluster's rules than under this node's newest.
+    fn lock_for_estimate<'k>(&self, keyspace: &'k Keyspace, needs: &Needs, now: Millis) -> Locked<'k> {
+        let mut locked = Locked::new(keyspace, needs, now, 0, &Nobody);
+        locked.rules = self.rules();
+        locked
     }
 }

@@ -311,7 +311,7 @@ impl<'a, 'd> Gather<'a, 'd> {
         {
             return None;
         }
-        let split = Split::of(entry.command, args).ok()?;
+        let split = Split::validated(entry.command, args, self.dispatch.rules()).ok()?;
         let lacks_piece = |slot| self.owner(slot).is_some_and(|owner| self.piece_of(owner).is_none());
         if !entry.command.is_write() && split.slots().any(lacks_piece) {
             // A read is worth no entry.

@@ -610,6 +610,11 @@ impl<'a> Dispatch<'a> {
         }
     }
 
+    /// The format version by whose rules a write will be applied.
+    fn rules(&self) -> u16 {
+        self.view.as_deref().map_or(NEWEST, |view| view.topology.version)
+    }
+
     /// Whether some nodes of the cluster would not understand a request in their logs.
     pub(super) fn is_too_new(&self, command: &Command, args: Args<'_>) -> bool {
         let Some(View { topology, .. }) = self.view.as_deref() else { return false };

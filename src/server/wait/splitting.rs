@@ -6,6 +6,7 @@
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use slotcast_base::version::NEWEST;
 use slotcast_command::table::row_of;
 use slotcast_session::Replies;
 use slotcast_session::state::tracking::Scope;
@@ -27,7 +28,8 @@ impl Connection {
         known: &PartReplies,
     ) -> Result<Vec<u8>, Deferred> {
         let args = request.as_args();
-        let split = match Split::of(row_of(args).ok_or(Deferred::Close)?, args) {
+        let rules = self.server.context.view().map_or(NEWEST, |view| view.topology.version);
+        let split = match Split::validated(row_of(args).ok_or(Deferred::Close)?, args, rules) {
             Ok(split) => split,
             Err(error) => return Ok(bytes_of(&error)),
         };

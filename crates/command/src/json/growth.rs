@@ -11,12 +11,13 @@ use slotcast_keyspace::types::document::root::Document;
 use slotcast_wire::args::Args;
 
 use crate::argument::is_word;
+use crate::json::mset::Staged;
 use crate::json::number::Operation;
 use crate::json::operand::{Operand, parse_all};
 use crate::json::path::matches::most_occurrences;
 use crate::json::path::query::Path;
 use crate::json::plan::{Edit, MAX_OCCURRENCES, Plan, check_repeats};
-use crate::json::searches::Searches;
+use crate::json::semantics::Semantics;
 
 pub fn set(keys: &Locked<'_>, args: Args<'_>, ahead: u64) -> u64 {
     if args.get(4).is_some_and(|word| is_word(word, "nx")) {
@@ -36,25 +37,38 @@ pub fn mset(keys: &Locked<'_>, args: Args<'_>, ahead: u64) -> u64 {
     if ahead > 0 {
         return u64::MAX;
     }
-    let text = keys.live(args.at(1)).and_then(|record| {
-        multiplied_text(record.value().of::<Document>()?.root(), args.to(last + 2), keys.rules)
-    });
-    text.map_or(0, memory_for)
+    let value = keys.live(args.at(1)).map(|record| record.value());
+    let stored = match value.as_ref().map(|value| value.of::<Document>()) {
+        Some(None) => return 0,
+        stored => stored.flatten(),
+    };
+    multiplied_text(Staged::new(stored), args.to(last + 2), keys.rules).map_or(0, memory_for)
 }
 
-/// Measures each triple that searches on the stored document, in which its path is resolved.
-fn multiplied_text(root: Node<'_>, args: Args<'_>, rules: u16) -> Option<usize> {
+/// Measures each triple that searches on what those before it have made of the document.
+fn multiplied_text(mut staged: Staged<'_>, args: Args<'_>, rules: u16) -> Option<usize> {
     let mut added = 0;
-    let mut searches = Searches::default();
+    let mut largest = 0;
     for at in (2..args.len()).step_by(3) {
         let path = Path::parse_for_write(args.at(at), rules).ok()?;
-        let value = Operand::parse(args.at(at + 1)).ok()?;
-        searches.admit(&path, root).ok()?;
+        let text = args.at(at + 1);
+        staged.admit(&path).ok()?;
         if !path.is_plain() {
-            added += added_text(&path, root, |_| Some(value.replacement()))?;
+            let value = Operand::parse(text).ok()?;
+            let mut plan = Plan::default();
+            for target in staged.targets(&path).ok()? {
+                plan.add(target, value.replacement());
+            }
+            let more = plan.validate(staged.root()).ok()?;
+            added += more;
+            largest = largest.max(staged.root().text_size() + more);
+        }
+        if at + 2 < args.len() {
+            staged.set(&path, text).ok()?;
         }
     }
-    Some(added.min(MAX_TEXT))
+    // A triple may overwrite what another has added.
+    Some(added.min(largest))
 }
 
 /// At most, every match gains the whole patch.
@@ -133,7 +147,7 @@ fn added_text<'v>(
     edit_for: impl Fn(Shape<'_>) -> Option<Edit<'v>>,
 ) -> Option<usize> {
     let matches = path.find(root).ok()?;
-    let occurrences = most_occurrences(&matches);
+    let occurrences = if path.semantics() == Semantics::Redis { most_occurrences(&matches) } else { 1 };
     let mut plan = Plan::default();
     let mut appended = 0;
     for target in matches {

@@ -181,13 +181,16 @@ fn one_request_cannot_search_a_large_document_without_end() {
 }
 
 #[test]
-fn a_triple_is_measured_on_the_stored_document() {
+fn a_triple_is_measured_by_the_values_that_it_replaces() {
     let zeros = array("0", 1000);
     let fixture = Fixture::new(&zeros);
     let long = string(1000);
-    for triples in
-        [format!("k $ {zeros} k $[*] {long}"), format!("k $[:500] {long} {{k}}new $ 1 k $[500:] {long}")]
-    {
+    for triples in [
+        format!("k $ {zeros} k $[*] {long}"),
+        format!("new $ {zeros} new $[*] {long}"),
+        format!("k $[*] {long} k $[*] {long}"),
+        format!("k $[:500] {long} {{k}}new $ 1 k $[500:] {long}"),
+    ] {
         let growth = fixture.growth(&format!("MSET {triples}"), 0);
         assert!((1_000_000..2_000_000).contains(&growth), "{triples:.20}: {growth}");
     }
