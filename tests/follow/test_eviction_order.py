@@ -89,8 +89,10 @@ def test_a_redis_that_refuses_writes_is_backed_up() -> None:
     full, target = Redis(), Slotcast()
     fill(full, 1)
     leave_free(full, -500)
+    assert "not from one moment" not in slotcast("backup", full.url, "whole").ends(0, "100 keys", "CONFIG SET")
+    full.call("ACL", "SETUSER", "default", "-sync")
     backup = slotcast("backup", full.url, "saved")
-    backup.ends(0, "100 keys", "SYNC was not sent")
+    backup.ends(0, "100 keys", "scanned one by one")
     slotcast("restore", backup.folder / "saved", target.url).ends(0)
     follow(full, target, "--verify").ends(0, "no difference")
 

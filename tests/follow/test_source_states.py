@@ -4,7 +4,21 @@ import re
 
 from contents import assert_same
 from gate import Gate, no_batch
-from harness import HOST, Redis, RedisCluster, Sentinel, Server, Side, Slotcast, SlotcastCluster, caught_up, follow, replicated, wait
+from harness import (
+    HOST,
+    Redis,
+    RedisCluster,
+    Sentinel,
+    Server,
+    Side,
+    Slotcast,
+    SlotcastCluster,
+    caught_up,
+    follow,
+    replicated,
+    slotcast,
+    wait,
+)
 from moves import churn, cut_over, following
 from resp import fields
 
@@ -163,3 +177,12 @@ def long_test_pings_of_surviving_masters_are_no_writes() -> None:
     source.nodes[2].kill()
     follow(source, target, "--finish", "--source-lost").ends(0)
     assert target.call("DBSIZE") == 16
+
+
+def test_a_replica_that_has_lost_its_master_is_backed_up_without_a_wait() -> None:
+    master = Redis()
+    count(master)
+    replica = master.new_replica()
+    master.kill()
+    wait("the link is down", lambda: not replica.is_in_sync())
+    assert "trying again" not in slotcast("backup", replica.url, "saved").ends(0, "8 keys", "NOMASTERLINK")

@@ -30,18 +30,7 @@ pub fn run(target: Target, folder: &Path, with_users: bool, dialect: Dialect) ->
     if nodes.masters().iter().any(|master| is_importing(&nodes, master)) {
         warn!("an import is under way: this backup has only what has come from its source so far");
     }
-    let scanned = match fetch(&mut nodes, &mut draft) {
-        Ok(Answer::File) => None,
-        Err(Failure::Lasting(why)) => return Err(why.into()),
-        // A proxy may hang up on SYNC instead of refusing it.
-        Ok(Answer::Refusal(why)) | Err(Failure::Passing(why)) => {
-            if nodes.is_cluster() {
-                return Err(why.into());
-            }
-            scan_instead(&nodes, &mut draft)?;
-            Some(format!("The keys were scanned one by one, as SYNC gave no file: {why}"))
-        }
-    };
+    let scanned = fetch_keys(&mut nodes, &mut draft)?;
     let mut files = draft.check()?;
     let is_by_slot = files.iter().any(|file| file.is_before_format_6);
     let torn = scanned.or(is_by_slot.then(|| "A node of an earlier release has sent it slot by slot".into()));
@@ -67,6 +56,35 @@ pub fn run(target: Target, folder: &Path, with_users: bool, dialect: Dialect) ->
     Ok(())
 }
 
+/// Returns why the keys were scanned, if they were.
+fn fetch_keys(nodes: &mut Nodes, draft: &mut Draft) -> Result<Option<String>, String> {
+    for master in nodes.masters() {
+        // Even a SYNC for the file alone leaves a Redis with a backlog.
+        let Ok(report) = nodes.command_at(&master, &["INFO"]) else { continue };
+        let memory = Memory::of(&report);
+        let Some(overflow) = memory.overflow(&master.to_string()) else { continue };
+        let why = format!("{}; {}", overflow.cause, overflow.remedy);
+        // A scan is not from one moment. Only a loss of keys is worth that, since the remedy cannot undo it.
+        if overflow.is_prohibitive && memory.evictable > 0 && !nodes.is_cluster() {
+            match scan_instead(nodes, draft) {
+                Ok(()) => return Ok(Some(format!("SYNC was not sent, because {why}"))),
+                Err(error) => warn!("a scan would need no backlog, but has failed: {error}"),
+            }
+        }
+        warn!("{why}");
+    }
+    match fetch(nodes, draft) {
+        Ok(Answer::File) => Ok(None),
+        // A proxy may hang up on SYNC instead of refusing it.
+        Ok(Answer::Refusal(why)) | Err(Failure::Passing(why)) if !nodes.is_cluster() => {
+            scan_instead(nodes, draft)?;
+            Ok(Some(format!("The keys were scanned one by one, as SYNC gave no file: {why}")))
+        }
+        Ok(Answer::Refusal(why)) => Err(why.into()),
+        Err(failure) => Err(failure.into()),
+    }
+}
+
 fn scan_instead(nodes: &Nodes, draft: &mut Draft) -> Result<(), String> {
     draft.clear();
     let ((file, _), address) = (draft.create("keys-1.rdb")?, nodes.entry());
@@ -75,16 +93,6 @@ fn scan_instead(nodes: &Nodes, draft: &mut Draft) -> Result<(), String> {
 
 /// Begins again after a failover or a move.
 fn fetch(nodes: &mut Nodes, draft: &mut Draft) -> Result<Answer, Failure> {
-    for master in nodes.masters() {
-        // Even a SYNC for the file alone leaves a Redis with a backlog.
-        let Ok(report) = nodes.command_at(&master, &["INFO"]) else { continue };
-        let Some(overflow) = Memory::of(&report).overflow(&master.to_string()) else { continue };
-        let why = format!("{}; {}", overflow.cause, overflow.remedy);
-        if overflow.is_prohibitive {
-            return Ok(Answer::Refusal(format!("SYNC was not sent, because {why}").into()));
-        }
-        warn!("{why}");
-    }
     let mut has_warned = false;
     nodes.retrying(|nodes| {
         draft.clear();

@@ -60,7 +60,9 @@ pub fn fetch(nodes: &Nodes, file: File) -> Result<(), String> {
         Some(Some(warning)) => warn!("{warning}"),
         Some(None) => {}
     }
-    let budget = Memory::of(&report).limit.map(|_| reply_budget(&report));
+    // MEMORY USAGE is tried on a connection of its own, since a proxy may hang up on it.
+    let is_sized = Memory::of(&report).limit.is_some() && nodes.command(&["MEMORY", "USAGE", "key"]).is_ok();
+    let budget = is_sized.then(|| reply_budget(&report));
     let mut output = Output { file: BufWriter::new(file), sum: Sum::default() };
     output.put(|out| put_head(out, Clock::System.machine()))?;
     let libraries = restore_libraries(bytes(&node.command(&["FUNCTION", "DUMP"])?), NEWEST);

@@ -60,9 +60,15 @@ pub fn fetch(
             .map_err(passing)?;
     }
     let error = ServerError::parse(line.trim_start_matches('-'));
+    // A replica without a master may have the last copy of its keys, which it drops when that master returns empty.
+    let is_worth_waiting = match error.kind {
+        ErrorKind::NoMasterLink => false,
+        ErrorKind::TryLater => true,
+        kind => kind.is_passing(),
+    };
     let mut transfer = match Transfer::announced(&line) {
         Some(transfer) => transfer,
-        None if error.kind.is_passing() || error.kind == ErrorKind::TryLater => return Err(passing(error)),
+        None if is_worth_waiting => return Err(passing(error)),
         None => return Ok(Answer::Refusal(error.about("SYNC").about(address))),
     };
     let unwritten = |error| Failure::lasting(format!("the backup cannot be written: {error}"));

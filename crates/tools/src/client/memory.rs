@@ -17,8 +17,12 @@ pub const SPARE_PARTS: u64 = 4;
 const MODEST_BACKLOG: u64 = 64 * MIB;
 /// A backlog's blocks take up to one part in so many more than their content.
 const OVERHEAD_PARTS: u64 = 100;
-/// A cache may lose one part in so many of its `maxmemory` to a new backlog, or a default backlog's worth.
+/// A full server may lose one part in so many of its `maxmemory` to any backlog.
 const TOLERATED_PARTS: u64 = 20;
+/// Valkey's default `repl-backlog-size`.
+pub const VALKEY_BACKLOG: u64 = 10 * MIB;
+/// A server with less free memory is full: the buffers of a few connections take that much.
+const FULL_BYTES: u64 = 256 << 10;
 
 /// A number of bytes as CONFIG SET takes it.
 pub fn as_setting(bytes: u64) -> String {
@@ -50,7 +54,7 @@ pub struct Memory {
 
 /// A backlog that will not fit when writes have filled it.
 pub struct Overflow {
-    /// Whether a tool must not ask for SYNC or PSYNC: that would create this backlog, and cost writes or many keys.
+    /// Whether SYNC or PSYNC would create this backlog, and it would cost many keys, or writes that the server now takes.
     pub is_prohibitive: bool,
     /// What will happen.
     pub cause: String,
@@ -108,7 +112,9 @@ impl Memory {
         let growth = self.backlog_size.saturating_sub(self.backlog_used.unwrap_or(0));
         let missing = with_overhead(growth).checked_sub(free).filter(|bytes| *bytes > 0)?;
         let evicts = missing <= self.evictable;
-        let is_tolerable = evicts && missing <= with_overhead(MIB).max(limit / TOLERATED_PARTS);
+        let tolerated = (limit / SPARE_PARTS).clamp(MIB, VALKEY_BACKLOG).max(limit / TOLERATED_PARTS);
+        // A full server that cannot evict refuses writes already, and its writers would take any room that is made for the backlog.
+        let is_tolerable = (evicts || free < FULL_BYTES) && missing <= with_overhead(tolerated);
         let harm = match self.evictable {
             0 => "refuse writes".into(),
             _ if evicts => format!("evict about {} of keys", HumanBytes(missing)),
@@ -121,15 +127,33 @@ impl Memory {
             as_setting(limit),
             HumanBytes(free)
         );
-        let remedy = match self.affordable_backlog() {
-            0 => {
-                let size = self.backlog_size.min(MIB);
-                let raised = self.needed_with(size).max(limit).div_ceil(MIB) + 1;
-                format!("run `CONFIG SET repl-backlog-size {} maxmemory {raised}mb` there", as_setting(size))
-            }
-            size => format!("run `CONFIG SET repl-backlog-size {}` there", as_setting(size)),
+        let remedy = if is_tolerable && missing <= with_overhead(VALKEY_BACKLOG) {
+            // A smaller backlog would save little, and turn short breaks into new copies.
+            format!(
+                "to make up for that, run `CONFIG SET maxmemory {}` there, unless you have raised it already",
+                self.raised_limit(self.backlog_size)
+            )
+        } else {
+            format!("run `CONFIG SET {}` there", self.fitting_settings())
         };
         Some(Overflow { is_prohibitive: self.backlog_used.is_none() && !is_tolerable, cause, remedy })
+    }
+
+    /// The arguments of CONFIG SET for a backlog that fits. What is filled takes no further room, and replicas may rely on it.
+    fn fitting_settings(&self) -> String {
+        match self.affordable_backlog().max(self.backlog_used.unwrap_or(0) / MIB * MIB) {
+            0 => {
+                let size = self.backlog_size.min(MIB);
+                format!("repl-backlog-size {} maxmemory {}", as_setting(size), self.raised_limit(size))
+            }
+            size => format!("repl-backlog-size {}", as_setting(size)),
+        }
+    }
+
+    /// A `maxmemory` with room for today's keys and a backlog of this size.
+    fn raised_limit(&self, backlog_size: u64) -> String {
+        let needed = self.needed_with(backlog_size).max(self.limit.unwrap_or(0));
+        format!("{}mb", needed.div_ceil(MIB) + 1)
     }
 }
 
@@ -168,9 +192,12 @@ mod tests {
             (server("allkeys-lru", 100, 40, 40), None),
             (server("allkeys-lru", 100, 40, 1), Some(false)),
             (server("allkeys-lru", 100, 1, 0), Some(false)),
-            (server("allkeys-lru", 100, 10, 0), Some(true)),
-            (server("volatile-lru", 100, 1, 0), Some(true)),
-            (server("noeviction", 100, 1, 0), Some(true)),
+            (server("allkeys-lru", 100, 10, 0), Some(false)),
+            (server("allkeys-lru", 100, 11, 0), Some(true)),
+            (server("volatile-lru", 99, 2, 0), Some(true)),
+            (server("noeviction", 99, 2, 0), Some(true)),
+            (server("noeviction", 100, 1, 0), Some(false)),
+            (server("noeviction", 100, 11, 0), Some(true)),
         ] {
             assert_eq!(memory.overflow("it").map(|overflow| overflow.is_prohibitive), expected, "{memory:?}");
         }

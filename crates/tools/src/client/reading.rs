@@ -44,6 +44,8 @@ pub fn touch_warning(server: &str, report: &OwnedFrame, refusal: &ServerError) -
         _ => "it lacks CLIENT NO-TOUCH, which came with Redis 7.2",
     };
     (goes_by_use && number(report, "maxmemory") > Some(0)).then(|| {
-format!("{server} counts each value that is read as used, which changes what {policy} evicts next; {remedy}")
-})
+        format!(
+            "{server} counts each value that is read as used, which changes what {policy} evicts next; {remedy}"
+        )
+    })
 }

@@ -18,6 +18,8 @@ pub enum ErrorKind {
     Uncertain,
     /// The server is a replica.
     Replica,
+    /// The server sends no copy, because it has lost its master or is handing over to one.
+    NoMasterLink,
     /// The connection has not logged in.
     LoginNeeded,
     /// The user or the password is wrong.
@@ -76,7 +78,7 @@ const BEGINNINGS: &[(&str, ErrorKind)] = &[
     ("CLUSTERDOWN", ErrorKind::Unavailable),
     ("LOADING", ErrorKind::Unavailable),
     ("MASTERDOWN", ErrorKind::Unavailable),
-    ("NOMASTERLINK", ErrorKind::Unavailable),
+    ("NOMASTERLINK", ErrorKind::NoMasterLink),
     ("BUSY", ErrorKind::Unavailable),
     ("UNCERTAIN", ErrorKind::Uncertain),
     ("READONLY You", ErrorKind::Replica),
@@ -150,7 +152,7 @@ impl ErrorKind {
 
     /// Whether the server has answered that the request may be sent again.
     pub fn is_passing(self) -> bool {
-        matches!(self, Self::Unavailable | Self::Uncertain)
+        matches!(self, Self::Unavailable | Self::Uncertain | Self::NoMasterLink)
     }
 
     /// Whether the server lacks room, in memory or on disk.

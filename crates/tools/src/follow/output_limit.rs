@@ -38,7 +38,9 @@ impl OutputLimit {
         let wanted = needed.max(self.hard).saturating_mul(MARGIN).max(DEFAULT_BYTES);
         let advised = wanted.min(affordable) / MIB * MIB;
         if advised <= needed || advised < self.hard {
-            return "its machine has no room for more, so move when it takes fewer writes, or begin with --by-scan".into();
+            return "its machine has no room for more, so move when it takes fewer writes, or add --by-scan \
+                    (after --abort, if the import has begun)"
+                .into();
         }
         format!(
             "run `CONFIG SET client-output-buffer-limit \"replica {} 0 0\"` there (now {self}), if its machine or container can spare that much",

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use redis_protocol::resp2::types::OwnedFrame;
 
-use crate::client::memory::{MIB, Memory, as_setting};
+use crate::client::memory::{MIB, Memory, VALKEY_BACKLOG, as_setting};
 use crate::client::reply::field;
 use crate::follow::output_limit::OutputLimit;
 use crate::follow::psync::position::former_settings;
@@ -100,7 +100,7 @@ fn change(setting: Setting, former: &Settings, now: &Settings, memory: &Memory) 
 
 /// `--check` stores nothing, so a setting that was changed on its advice looks like one that has always been so.
 fn earlier_changes(former: &Settings, now: &Settings, report: &OwnedFrame) -> Option<String> {
-    let backlog = as_setting(if field(report, "valkey_version").is_some() { 10 * MIB } else { MIB });
+    let backlog = as_setting(if field(report, "valkey_version").is_some() { VALKEY_BACKLOG } else { MIB });
     let defaults = [
         (Setting::Backlog, backlog.as_str()),
         (Setting::MaxMemory, "0"),
@@ -110,12 +110,15 @@ fn earlier_changes(former: &Settings, now: &Settings, report: &OwnedFrame) -> Op
     for (setting, default) in defaults {
         let is_unchanged = former.get(setting).is_none_or(|value| Some(value) == now.get(setting));
         if let Some(current) = shown(now, setting).filter(|current| is_unchanged && current != default) {
-            unusual.push(format!("{} (now {current}, by default {default})", setting.name()));
+            // Without its limit, a cache would fill the machine.
+            let hint =
+                if setting == Setting::MaxMemory { String::new() } else { format!(", by default {default}") };
+            unusual.push(format!("{} (now {current}{hint})", setting.name()));
         }
     }
-    (!unusual.is_empty()).then(|| format!(
-"- if you changed them before the import began: {}. A larger backlog or a lower maxmemory must wait until INFO shows \
-             repl_backlog_active:0", unusual.join(", ")))
+    let caution = "A larger backlog or a lower maxmemory must wait until INFO shows repl_backlog_active:0";
+    (!unusual.is_empty())
+        .then(|| format!("- if you changed them before the import began: {}. {caution}", unusual.join(", ")))
 }
 
 /// A value as CONFIG SET takes it.

@@ -178,7 +178,8 @@ impl<'a> Link<'a> {
         }
         if !std::mem::replace(&mut self.was_full, true) {
             self.import.progress.note(format_args!(
-                "warning: the spool in {} is full, so {} has to buffer its writes and may drop the link (see --spool-dir)",
+                "warning: the spool in {} is full, so {} has to buffer its writes and may drop the link. Make room there; \
+                 a new run with another --spool-dir may have to copy again",
                 self.import.spool_dir.display(),
                 self.address
             ));

@@ -46,7 +46,10 @@ impl fmt::Display for Cause {
             Cause::Interrupted => "the first copy was interrupted",
             Cause::TargetLost => "the target has lost what was imported",
             Cause::SourceLost => "the source has lost writes that the target has, in a failover or a restart",
-            Cause::OtherHistory => {"the source has restarted, has failed over twice, has freed its backlog after repl-backlog-ttl, or is another server"},
+            Cause::OtherHistory => {
+                "the source has restarted, has failed over twice, has freed its backlog after repl-backlog-ttl, \
+                 or is another server"
+            }
             Cause::Backlog => {
                 "the source's backlog no longer has the missing writes (--check tells whether it has room for a larger one)"
             }
