@@ -382,7 +382,7 @@ fn position_behind(
             5.. => last >= first && !stream.has_gaps_from(last),
             _ => !stream.has_gaps_from(*id),
         };
-        read = read.filter(|_| is_next).map(|read| read + 1).or_else(|| stream.ordinal(*id));
+        read = read.filter(|_| is_next).map(|read| read.wrapping_add(1)).or_else(|| stream.ordinal(*id));
         last = *id;
     }
     (last, read)

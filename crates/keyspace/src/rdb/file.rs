@@ -78,7 +78,9 @@ impl Key {
 
     /// Whether it has no elements, so that it is to be left out.
     pub fn is_empty(&self) -> bool {
-        self.place.is_none() && self.value.is_spent()
+        // No payload holds a field whose deadline is 0, and RESTORE refuses one without fields.
+        let has_no_field = matches!(&self.value, Value::Hash(hash) if hash.count(0) == 0);
+        self.place.is_none() && (has_no_field || self.value.is_spent())
     }
 }
 

@@ -146,7 +146,7 @@ impl Stream {
             blocks.insert(id, Arc::new(block));
         }
         *len += 1;
-        (marks.last, marks.added) = (id, marks.added + 1);
+        (marks.last, marks.added) = (id, marks.added.wrapping_add(1));
     }
 
     /// Removes an entry; whether it was there.
@@ -263,10 +263,10 @@ impl Stream {
             id if id != StreamId::MIN && id < deleted => None,
             id if id == last => Some(added),
             id if id > last => None,
-            // Nothing is missing behind the first.
+            // Nothing is missing behind the first. A damaged file can bring any count, which then wraps as in Redis.
             id if deleted == StreamId::MIN || deleted < first => match id.cmp(&first) {
-                std::cmp::Ordering::Less => Some(added - len),
-                std::cmp::Ordering::Equal => Some(added - len + 1),
+                std::cmp::Ordering::Less => Some(added.wrapping_sub(len)),
+                std::cmp::Ordering::Equal => Some(added.wrapping_sub(len).wrapping_add(1)),
                 std::cmp::Ordering::Greater => None,
             },
             _ => None,
