@@ -1,6 +1,6 @@
 //! Any bytes as a JSON path: no panic, and the same matches as serde_json_path where the dialects agree.
 //!
-//! `cargo +nightly fuzz run json_path -- -dict=fuzz/json.dict`
+//! `fuzz/run json_path`
 
 #![no_main]
 
@@ -11,8 +11,8 @@ mod checks;
 use libfuzzer_sys::fuzz_target;
 use serde_json::Value;
 use serde_json_path::JsonPath;
-use slotcast_command::json::semantics::REDIS_SINCE;
 use slotcast_command::json::path::query::Path;
+use slotcast_command::json::semantics::REDIS_SINCE;
 use slotcast_keyspace::types::document::parse::parse;
 
 fuzz_target!(|bytes: &[u8]| {
