@@ -259,10 +259,15 @@ impl Fleet {
 
     /// A field of a node's INFO.
     pub async fn field(&self, index: usize, section: &str, name: &str) -> Option<String> {
-        let reply = ask(self.nodes[index].address, &["INFO", section], HANG).await?;
-        let text = String::from_utf8_lossy(reply.as_bytes()?);
-        text.lines().find_map(|line| Some(line.strip_prefix(name)?.strip_prefix(':')?.to_owned()))
+        field(self.nodes[index].address, section, name).await
     }
+}
+
+/// A field of the INFO at an address.
+pub async fn field(node: SocketAddr, section: &str, name: &str) -> Option<String> {
+    let reply = ask(node, &["INFO", section], HANG).await?;
+    let text = String::from_utf8_lossy(reply.as_bytes()?);
+    text.lines().find_map(|line| Some(line.strip_prefix(name)?.strip_prefix(':')?.to_owned()))
 }
 
 /// All timeouts are the defaults.

@@ -3,15 +3,16 @@
 use std::net::SocketAddr;
 
 use crate::connection::ask;
-use crate::matrix::fleet::{Fleet, MAXMEMORY};
+use crate::matrix::fleet::{Fleet, MAXMEMORY, field};
 use crate::matrix::operator::{address, audit, flush, tool};
 use crate::matrix::scene::{Case, HANG, progress, value};
 use crate::matrix::selection::Run;
 use crate::matrix::setup::State;
 use crate::members;
 
-/// A full cache comes back larger by so many bytes, as keys from a Redis may be, in values of this size.
-const EXCESS: usize = MAXMEMORY / 8;
+/// A full cache comes back with at least so many bytes, since keys from a Redis may take more here.
+const OVERFULL: usize = MAXMEMORY + MAXMEMORY / 8;
+/// Bytes of each value that is added for that.
 const EXCESS_VALUE: usize = 60 << 10;
 
 /// Follows the nodes until the spare one has its first copy, and every client has got on since. The import stays open.
@@ -40,10 +41,7 @@ pub async fn move_back(run: &Run, fleet: &Fleet, cases: &[Case]) -> Result<(), S
     follow(fleet, entry, spare, Some("--finish")).await?;
     flush(run, fleet, cases).await?;
     if run.setup.has(State::Full) {
-        for number in 0..(EXCESS / EXCESS_VALUE) as u64 {
-            let key = format!("excess:{number}");
-            members::tell(&fleet.spare, &["SET", &key, &value(number, EXCESS_VALUE), "EX", "86400"]).await?;
-        }
+        overfill(fleet).await?;
     }
     let holder = if run.setup.way.is_single() { 0 } else { fleet.leader().await? };
     let cut_over = async {
@@ -58,13 +56,25 @@ pub async fn move_back(run: &Run, fleet: &Fleet, cases: &[Case]) -> Result<(), S
         }
     }
     if run.setup.has(State::Full) {
-        let is_within = async || {
-            let used: usize = fleet.field(holder, "memory", "used_memory").await?.parse().ok()?;
-            (used <= MAXMEMORY).then_some(())
-        };
+        let is_within =
+            async || used_memory(fleet.nodes[holder].address).await.filter(|used| *used <= MAXMEMORY);
         fleet.until("the excess is not evicted", is_within).await?;
     }
     Ok(())
+}
+
+async fn overfill(fleet: &Fleet) -> Result<(), String> {
+    let mut number = 0;
+    while used_memory(fleet.spare.address).await.ok_or("the spare node does not answer")? < OVERFULL {
+        let key = format!("excess:{number}");
+        members::tell(&fleet.spare, &["SET", &key, &value(number, EXCESS_VALUE), "EX", "86400"]).await?;
+        number += 1;
+    }
+    Ok(())
+}
+
+async fn used_memory(node: SocketAddr) -> Option<usize> {
+    field(node, "memory", "used_memory").await?.parse().ok()
 }
 
 /// A slotcast serves no PSYNC, so both ways are by scan.
@@ -75,9 +85,7 @@ async fn follow(fleet: &Fleet, from: SocketAddr, to: SocketAddr, action: Option<
 }
 
 async fn until_following(fleet: &Fleet, node: SocketAddr) -> Result<(), String> {
-    let is_following = async || {
-        let report = ask(node, &["INFO", "import"], HANG).await?;
-        String::from_utf8_lossy(report.as_bytes()?).contains("import_state:following").then_some(())
-    };
-    fleet.until("the first copy is not complete", is_following).await
+    let is_following =
+        async || field(node, "import", "import_state").await.filter(|state| state == "following");
+    fleet.until("the first copy is not complete", is_following).await.map(drop)
 }
