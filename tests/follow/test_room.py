@@ -33,10 +33,10 @@ def obey(said: str, target: Target, setting: str = "maxmemory") -> None:
         node.call(*command.split())
 
 
-def moves_without_warning(source: Redis, target: Target) -> None:
+def moves_without_waiting(source: Redis, target: Target) -> None:
     tool = follow(source, target)
     finish(source, target, tool)
-    assert not re.search("on each (node|of its nodes)|give each node", tool.output()), tool.output()
+    assert "target is full" not in tool.output(), tool.output()
 
 
 def test_a_refusal_names_the_size() -> None:
@@ -46,21 +46,22 @@ def test_a_refusal_names_the_size() -> None:
         source.pipeline(("SET", number, 1, "EX", 86400) for number in range(3000))
         target = Slotcast(*limits(2, policy))
         obey(follow(source, target).ends(1, "nothing was written"), target)
-        moves_without_warning(source, target)
+        moves_without_waiting(source, target)
 
 
 def test_a_warning_names_the_size() -> None:
     source = add_pages(Redis(), 3050)
     target = Slotcast(*limits(4, "noeviction"))
     obey(follow(source, target, "--check").ends(0, "may have to wait"), target)
-    moves_without_warning(source, target)
+    assert "may have to wait" not in follow(source, target, "--check").ends(0)
+    moves_without_waiting(source, target)
 
 
 def test_a_cache_needs_its_policy() -> None:
     source = add_pages(Redis("redis7", *limits(500, "allkeys-lfu")), 3500)
     target = Slotcast(*limits(4, "noeviction"))
     obey(follow(source, target).ends(1, "nothing was written"), target, "maxmemory-policy")
-    moves_without_warning(source, target)
+    moves_without_waiting(source, target)
 
 
 def restart_with_memory(node: Server, megabytes: int) -> None:
@@ -83,7 +84,7 @@ def test_the_machine_bounds_the_margin_and_the_advice() -> None:
     said = follow(source, target).ends(1, "nothing was written")
     restart_with_memory(target, int(re.findall(r"container with (\d+) MiB", said)[0]))
     obey(said, target)
-    moves_without_warning(source, target)
+    moves_without_waiting(source, target)
 
 
 def is_said_to_be_full(target: Target) -> bool:
@@ -173,7 +174,7 @@ def long_test_the_smallest_follower_counts() -> None:
     wait("the cluster is settled", lambda: target.call("CLUSTER", "HEALTH")[0] == "good")
     next(node for node in target.nodes if node not in target.masters()).call("CONFIG", "SET", "maxmemory", "2mb")
     obey(follow(source, f"127.0.0.1:{target.standalone_ports[0]}").ends(1, "nothing was written"), target)
-    moves_without_warning(source, target)
+    moves_without_waiting(source, target)
 
 
 def long_test_a_full_spool_ends_the_wait() -> None:
@@ -188,7 +189,7 @@ def long_test_a_full_spool_ends_the_wait() -> None:
     said = tool.ends(1, "is full too", "run this again")
     wait("the source is rid of its replica", lambda: source.info()["connected_slaves"] == "0")
     obey(said, target)
-    moves_without_warning(source, target)
+    moves_without_waiting(source, target)
 
 
 def long_test_the_import_waits_for_a_larger_disk() -> None:

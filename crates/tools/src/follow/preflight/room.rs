@@ -119,7 +119,8 @@ impl Sampler<'_> {
             return Err("no key was found in time".into());
         }
         let persistent_share = 1.0 - volatile / ratios.len() as f64;
-        Ok(Estimate { persistent_share, ..extrapolate(dataset, stood_for.iter().sum(), &ratios) })
+        let keys = sum(self.masters.iter().map(Server::keys));
+        Ok(Estimate { persistent_share, ..extrapolate(dataset, keys, stood_for.iter().sum(), &ratios) })
     }
 
     /// 1 if the key has a deadline, and 0 if not. Where the source does not tell, the share of such keys in its database.
@@ -250,13 +251,15 @@ fn choose(stood_for: &[f64]) -> Vec<usize> {
 
 /// `covered`: the bytes that the listed keys stand for. Only the measured shares are replaced. The rest of `dataset` is large values,
 /// rare ones, or buffers that Redis counts as data.
-fn extrapolate(dataset: u64, covered: f64, ratios: &[Option<Ratio>]) -> Estimate {
+fn extrapolate(dataset: u64, keys: u64, covered: f64, ratios: &[Option<Ratio>]) -> Estimate {
     let share = covered / ratios.len() as f64;
     let there: f64 = ratios.iter().flatten().map(|ratio| ratio.there * share).sum();
     let here: f64 = ratios.iter().flatten().map(|ratio| ratio.here * share).sum();
     // A rare large key that was listed by chance stands for more than there is.
     let excess = (there / dataset as f64).max(1.0);
-    let assumed = (dataset as f64 - there).max(0.0);
+    // A key's size in the source may leave out its part of the table, which `here` has already.
+    let tables = keys as f64 * TABLE_BYTES as f64;
+    let assumed = (dataset as f64 - there - tables).max(0.0);
     let bytes = here / excess + assumed;
     let is_doubtful = assumed > (bytes / 4.0).max(MAX_VALUE_BYTES as f64);
     let doubt = is_doubtful.then(|| {
@@ -286,7 +289,7 @@ mod tests {
     fn only_what_was_measured_is_scaled() {
         let of = |covered: u64, ratios: &[Option<f64>]| {
             let exact = ratios.iter().map(|here| here.map(|here| Ratio { there: 1.0, here }));
-            let estimate = extrapolate(100 * MIB, (covered * MIB) as f64, &Vec::from_iter(exact));
+            let estimate = extrapolate(100 * MIB, 0, (covered * MIB) as f64, &Vec::from_iter(exact));
             (estimate.bytes / MIB, estimate.doubt.is_some())
         };
         assert_eq!(of(100, &[Some(0.5), Some(7.5)]), (400, false));
@@ -294,6 +297,6 @@ mod tests {
         assert_eq!(of(10, &[Some(5.0)]), (140, true));
         assert_eq!(of(900, &[Some(2.0)]), (200, false), "a rare large key was listed by chance");
         let overstated = [Some(Ratio { there: 0.25, here: 2.0 })];
-        assert_eq!(extrapolate(100 * MIB, (400 * MIB) as f64, &overstated).bytes, 800 * MIB);
+        assert_eq!(extrapolate(100 * MIB, 0, (400 * MIB) as f64, &overstated).bytes, 800 * MIB);
     }
 }
