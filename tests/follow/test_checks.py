@@ -56,7 +56,7 @@ def test_the_room_is_estimated_from_a_sample() -> None:
     follow(source, target, "--check", "--source-user", "mover").ends(0, "no sample could be read (NOPERM")
 
     target.call("CONFIG", "SET", "maxmemory", "32mb")
-    caught_up(source, target, follow(source, target))
+    follow(source, target).wait_for("following:")
     estimate = float(re.findall(r"take about ([\d.]+) MiB", said)[0]) * (1 << 20)
     assert 0.8 < estimate / int(target.info()["used_memory_dataset"]) < 1.2, said
 
