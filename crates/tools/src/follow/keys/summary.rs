@@ -14,7 +14,7 @@ use slotcast_keyspace::rdb::skimmed::Skimmed;
 use slotcast_keyspace::types::document::node::{Node, Shape};
 use slotcast_keyspace::types::filter::Filter;
 use slotcast_keyspace::types::filter::head::PART_BYTES;
-use slotcast_keyspace::types::producers::Producers;
+use slotcast_keyspace::types::producers::{Producers, Retention};
 use slotcast_keyspace::types::stream::Stream;
 use slotcast_keyspace::types::value::{Value, ValueRef};
 
@@ -242,8 +242,11 @@ fn marks_and_groups(stream: &Stream) -> Vec<Aspect> {
 fn producers(producers: &Producers, now: Millis) -> [Aspect; 3] {
     let retention = producers.retention();
     let messages = producers.messages().filter(|message| !retention.has_expired(message.entry, now));
+    // A stream that has never used them is copied without settings, and Redis gives it its own.
+    let is_unused = producers.added == 0 && retention == Retention::default();
+    let weight = if is_unused { Weight::Idle } else { Weight::Always };
     [
-        aspect("IDMP settings", [retention]),
+        Aspect { weight, ..aspect("IDMP settings", [retention]) },
         aspect(
             "idempotent ids",
             messages.map(|message| (message.producer, message.iid, message.entry.ms, message.entry.seq)),
@@ -333,7 +336,7 @@ impl Digests {
             Weight::Idle => false,
             Weight::Unreplicated if as_replica => false,
             Weight::MayLag if as_replica && target.count < source.count => false,
-            _ => source != target,
+            _ => (source.name, source.count, source.digest) != (target.name, target.count, target.digest),
         };
         let time = |deadline: Option<Millis>| deadline.map_or("none".into(), |at| at.to_string());
         match self.aspects.iter().zip(&target.aspects).find(counts) {
