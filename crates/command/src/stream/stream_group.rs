@@ -317,6 +317,9 @@ fn hand_out(
     reading: &Reading<'_>,
     (room, reply): (&mut Room, &mut Reply<'_>),
 ) -> Result<bool, CommandError> {
+    if reading.claim.is_some() {
+        stream.skip_removed(group);
+    }
     let Some(state) = stream.group(group) else { return Ok(false) };
     let start = reply.mark();
     open_stream(key, reply);

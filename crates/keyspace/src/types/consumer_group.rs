@@ -20,7 +20,7 @@ pub struct Group {
     /// How many were handed out; none: that can't be told.
     pub read: Option<u64>,
     pending: Paged<StreamId, Pending>,
-    /// The pending entries that have an owner, by their last delivery.
+    /// The pending entries that have an owner, by their last delivery. Replicas differ in which removed entries they have left out.
     by_delivery: Paged<(Millis, StreamId), ()>,
     /// The others, in the order in which XNACK gave them back. Only that order is replicated, not the ranks.
     nacked: Paged<u64, StreamId>,
@@ -246,7 +246,24 @@ impl Group {
     /// The pending entries with their last deliveries: the nacked ones, then the others from the longest idle on.
     pub fn by_idleness(&self) -> impl Iterator<Item = (Millis, StreamId)> {
         let nacked = self.nacked.iter().map(|(_, id)| (0, *id));
-        nacked.chain(self.by_delivery.iter().map(|(delivery, ())| *delivery))
+        nacked.chain(self.by_delivery())
+    }
+
+    /// The same without the nacked ones.
+    pub(super) fn by_delivery(&self) -> impl Iterator<Item = (Millis, StreamId)> {
+        self.by_delivery.iter().map(|(delivery, ())| *delivery)
+    }
+
+    /// Leaves an entry that has an owner out of [`Group::by_idleness`]. It stays pending.
+    pub(super) fn skip(&mut self, delivered: Millis, id: StreamId) {
+        self.by_delivery.remove(&(delivered, id));
+    }
+
+    /// Undoes [`Group::skip`] for the entries from an id on.
+    pub(super) fn unskip_from(&mut self, first: StreamId) {
+        for (id, pending) in self.pending.iter_from(first).filter(|(_, pending)| pending.owner.is_some()) {
+            self.by_delivery.insert((pending.delivered, *id), ());
+        }
     }
 
     /// The group as a server without XNACK can hold it, with its nacked entries given to [`PLACEHOLDER`].

@@ -81,6 +81,12 @@ impl Stream {
 
     /// Sets what it remembers (XSETID).
     pub fn set_marks(&mut self, marks: Marks) {
+        // The ids of removed entries can then be used again.
+        if marks.last < self.0.marks.last {
+            for group in self.0.groups.values_mut() {
+                group.unskip_from(marks.last);
+            }
+        }
         self.0.marks = marks;
     }
 
@@ -314,6 +320,19 @@ impl Stream {
         untrimmed.filter_map(|(delivered, id)| Some((delivered, self.range(id, id).next()?)))
     }
 
+    /// Spares [`Stream::claimable`] the removed entries in front of a group's longest idle one, and changes none of its results.
+    /// They stay pending until somebody acknowledges them, so each read would walk over more of them.
+    pub fn skip_removed(&mut self, name: &[u8]) {
+        let Some(group) = self.group(name) else { return };
+        let is_removed = |id: StreamId| id <= self.0.marks.last && !self.has(id);
+        let removed = Vec::from_iter(group.by_delivery().take_while(|(_, id)| is_removed(*id)));
+        self.edit_group(name, |group| {
+            for (delivered, id) in removed {
+                group.skip(delivered, id);
+            }
+        });
+    }
+
     /// Its groups, by name.
     pub fn groups(&self) -> impl ExactSizeIterator<Item = (&[u8], &Group)> {
         self.0.groups.iter().map(|(name, group)| (&**name, group))
@@ -482,6 +501,35 @@ mod tests {
 
     fn ids<'a>(entries: impl Iterator<Item = Entry<'a>>) -> Vec<u64> {
         entries.map(|entry| entry.id.ms).collect()
+    }
+
+    #[test]
+    fn a_removed_entry_is_skipped_until_its_id_can_return() {
+        let add = |stream: &mut Stream, ms| stream.append(id(ms), [(&b"a"[..], &b"1"[..])].into_iter());
+        let mut stream = Stream::default();
+        let mut group = Group::default();
+        group.join(b"c", 0);
+        for ms in 1..=3 {
+            group.assign(id(ms), b"c", ms, 1);
+        }
+        stream.add_group(b"g", group);
+        add(&mut stream, 1);
+        add(&mut stream, 2);
+        stream.trim(Keep::Newest(0), usize::MAX);
+        let memory = stream.memory();
+        stream.skip_removed(b"g");
+        assert!(stream.group(b"g").unwrap().by_idleness().eq([(3, id(3))]));
+        assert_eq!(stream.memory(), memory);
+
+        // A replica that has loaded a snapshot skips nothing, and has to claim the same.
+        for mut replica in [restored(&stream), stream] {
+            replica.set_marks(Marks { last: id(1), ..replica.marks() });
+            add(&mut replica, 2);
+            add(&mut replica, 3);
+            let group = replica.group(b"g").unwrap();
+            assert_eq!(group.pending_len(), 3);
+            assert!(replica.claimable(group).map(|(_, entry)| entry.id).eq([id(2), id(3)]));
+        }
     }
 
     #[test]
