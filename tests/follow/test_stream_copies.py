@@ -34,7 +34,7 @@ def test_they_go_back_to_redis() -> None:
 
 def long_test_other_defaults_are_warned_of_and_copied_by_scan() -> None:
     source, target = Redis("redis8", "--stream-idmp-maxsize", 7), Slotcast()
-    follow(source, target, "--check").ends(0, "stream-idmp-maxsize 7", "--by-scan")
+    follow(source, target, "--check").ends(0, "stream-idmp-maxsize 7", "after the cutover")
     tool = follow(source, target, "--by-scan")
     tool.wait_for("following")
     fill(source, "s")

@@ -1,8 +1,9 @@
 //! The options by which XADD adds a producer's message only once: `IDMP producer iid` and `IDMPAUTO producer`.
 //!
-//! Two further options are slotcast's own. They keep a request's effect a function of its words:
+//! Three further options are slotcast's own. They keep a request's effect a function of its words:
 //!
 //! - `IDMP-DEFAULTS duration size` carries the `stream-idmp-*` settings of the node that has received it.
+//! - `IDMP-INITIAL duration size` carries those of an import's source, for a stream that the request creates. XGROUP CREATE takes it too.
 //! - `IDMP-REPLAY` says that the source of an import has decided. The id is `*` for a duplicate, and otherwise the message's entry.
 
 use std::borrow::Cow;
@@ -11,7 +12,7 @@ use slotcast_base::id::StreamId;
 use slotcast_keyspace::locked::Locked;
 use slotcast_keyspace::types::producers::{Message, Producers, Retention};
 use slotcast_keyspace::types::stream::Stream;
-use slotcast_wire::args::Args;
+use slotcast_wire::args::{Args, OwnedArgs};
 use twox_hash::XxHash3_128;
 
 use crate::argument::{integer, is_word};
@@ -19,6 +20,8 @@ use crate::error::CommandError;
 
 /// The option that carries a node's settings.
 pub const DEFAULTS: &str = "idmp-defaults";
+/// The option that carries the settings of an import's source.
+pub const INITIAL: &str = "idmp-initial";
 /// The option of an imported XADD.
 pub const REPLAY: &str = "idmp-replay";
 
@@ -26,9 +29,17 @@ fn syntax(why: &str) -> CommandError {
     CommandError(format!("ERR syntax error, {why}").into())
 }
 
-/// The retention of `IDMP-DEFAULTS`, if these words begin with that option.
-pub(super) fn parse_defaults(words: Args<'_>) -> Result<Option<Retention>, CommandError> {
-    if words.len() < 3 || !is_word(words.at(0), DEFAULTS) {
+/// The request with [`DEFAULTS`] or [`INITIAL`] behind its first `at` words.
+pub fn with_retention(args: Args<'_>, at: usize, option: &str, retention: Retention) -> OwnedArgs {
+    let duration = retention.duration.to_string();
+    let size = retention.size.to_string();
+    let words = [option, &duration, &size].map(str::as_bytes);
+    args.to(at).iter().chain(words).chain(args.from(at)).collect()
+}
+
+/// The retention of such an option, if these words begin with it.
+pub(super) fn parse_retention(option: &str, words: Args<'_>) -> Result<Option<Retention>, CommandError> {
+    if words.len() < 3 || !is_word(words.at(0), option) {
         return Ok(None);
     }
     let retention = Retention::new(integer(words.at(1))? as u64, integer(words.at(2))? as u64);
@@ -36,9 +47,10 @@ pub(super) fn parse_defaults(words: Args<'_>) -> Result<Option<Retention>, Comma
 }
 
 /// Those of an XADD's options that concern its producer.
-#[derive(Clone, Copy, Default, PartialEq)]
+#[derive(Clone, Copy, Default)]
 pub(super) struct Idempotence<'a> {
     pub producer: Option<&'a [u8]>,
+    pub initial: Option<Retention>,
     /// `None`: it is derived from the fields.
     iid: Option<&'a [u8]>,
     defaults: Retention,
@@ -48,8 +60,12 @@ pub(super) struct Idempotence<'a> {
 impl<'a> Idempotence<'a> {
     /// Takes in the option that these words begin with, and returns its length. `None`: it is none of these.
     pub fn parse(&mut self, words: Args<'a>) -> Result<Option<usize>, CommandError> {
-        if let Some(defaults) = parse_defaults(words)? {
+        if let Some(defaults) = parse_retention(DEFAULTS, words)? {
             self.defaults = defaults;
+            return Ok(Some(3));
+        }
+        if let Some(initial) = parse_retention(INITIAL, words)? {
+            self.initial = Some(initial);
             return Ok(Some(3));
         }
         let (option, iid) = match words.at(0) {

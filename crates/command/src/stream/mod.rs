@@ -17,6 +17,7 @@ use slotcast_base::version::NEWEST;
 use slotcast_keyspace::event::{Class, Event};
 use slotcast_keyspace::locked::Locked;
 use slotcast_keyspace::types::collection::Collection;
+use slotcast_keyspace::types::producers::Producers;
 use slotcast_keyspace::types::stream::{EXTENDED_SINCE, Keep, Marks, References, Stream};
 use slotcast_keyspace::types::stream_block::Entry;
 use slotcast_wire::args::Args;
@@ -366,8 +367,12 @@ fn xadd(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome
         return Err(NOT_NEWEST);
     }
     let pairs = (0..fields.len() / 2).map(|pair| (fields.at(pair * 2), fields.at(pair * 2 + 1)));
+    let initial = options.idempotence.initial.filter(|_| stream.is_none());
     let now = keys.now();
     let trimmed = keys.edit(key, |stream: &mut Stream| {
+        if let Some(retention) = initial {
+            stream.set_producers(Producers::new(retention));
+        }
         stream.append(id, pairs);
         if let Some(submission) = submission {
             submission.record(stream, id);

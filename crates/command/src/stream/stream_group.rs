@@ -5,6 +5,7 @@ use slotcast_base::time::Millis;
 use slotcast_keyspace::event::{Class, Event};
 use slotcast_keyspace::locked::Locked;
 use slotcast_keyspace::types::consumer_group::{Activity, Consumer, Group, Pending};
+use slotcast_keyspace::types::producers::{Producers, Retention};
 use slotcast_keyspace::types::stream::{EXTENDED_SINCE, Stream};
 use slotcast_wire::args::Args;
 use slotcast_wire::reply::Reply;
@@ -13,6 +14,7 @@ use crate::argument::{integer, is_word};
 use crate::error::{CommandError, Outcome};
 use crate::reply_limit::Room;
 use crate::spec::{Command, Find, Flags, KeySpec, one_key};
+use crate::stream::idempotence::{INITIAL, parse_retention};
 use crate::stream::{
     Reading, can_be_made, close_streams, edit, id, interval, open_stream, write_entry, write_id,
     write_id_and_fields,
@@ -104,10 +106,14 @@ pub(super) fn nothing_there(key: &[u8], group: &[u8], where_: &str) -> CommandEr
     CommandError(format!("NOGROUP No such key '{key}' or consumer group '{group}'{where_}").into())
 }
 
-/// `XGROUP … key group id|$ [MKSTREAM] [ENTRIESREAD n]`: where the group begins, and whether it may make the stream.
-fn beginning(keys: &Locked<'_>, args: Args<'_>) -> Result<(StreamId, Option<u64>, bool), CommandError> {
+/// `XGROUP … key group id|$ [MKSTREAM] [ENTRIESREAD n]`: where the group begins, and the [`INITIAL`] retention of a stream that it makes.
+fn beginning(
+    keys: &Locked<'_>,
+    args: Args<'_>,
+) -> Result<(StreamId, Option<u64>, Option<Retention>), CommandError> {
     let is_create = is_word(args.at(1), "create");
     let (mut read, mut makes, mut at) = (None, false, 5);
+    let mut initial = None;
     while let Some(word) = args.get(at) {
         if is_create && is_word(word, "mkstream") {
             makes = true;
@@ -119,6 +125,12 @@ fn beginning(keys: &Locked<'_>, args: Args<'_>) -> Result<(StreamId, Option<u64>
             }
             read = u64::try_from(count).ok();
             at += 2;
+        } else if is_create
+            && keys.rules >= EXTENDED_SINCE
+            && let Some(retention) = parse_retention(INITIAL, args.from(at))?
+        {
+            initial = Some(retention);
+            at += 3;
         } else {
             return Err(bad_subcommand("XGROUP", args.at(1)));
         }
@@ -134,7 +146,8 @@ fn beginning(keys: &Locked<'_>, args: Args<'_>) -> Result<(StreamId, Option<u64>
         from => id(from, 0)?,
     };
     let added = stream.map_or(0, |stream| stream.marks().added);
-    Ok((last, read.map(|read| if keys.rules >= 5 { read.min(added) } else { read }), makes))
+    let read = read.map(|read| if keys.rules >= 5 { read.min(added) } else { read });
+    Ok((last, read, initial.filter(|_| stream.is_none())))
 }
 
 /// A subcommand was given words it doesn't know.
@@ -148,11 +161,16 @@ pub fn bad_subcommand(container: &str, word: &[u8]) -> CommandError {
 fn create(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
     let (key, name) = (args.at(2), args.at(3));
     can_be_made(key)?;
-    let (last, read, _) = beginning(keys, args)?;
+    let (last, read, initial) = beginning(keys, args)?;
     if keys.get::<Stream>(key)?.is_some_and(|stream| stream.group(name).is_some()) {
         return Err(CommandError::text("BUSYGROUP Consumer Group name already exists"));
     }
-    keys.edit(key, |stream: &mut Stream| (true, stream.add_group(name, Group::new(last, read))))?;
+    keys.edit(key, |stream: &mut Stream| {
+        if let Some(retention) = initial {
+            stream.set_producers(Producers::new(retention));
+        }
+        (true, stream.add_group(name, Group::new(last, read)))
+    })?;
     reply.ok();
     Ok(())
 }

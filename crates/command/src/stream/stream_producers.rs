@@ -11,7 +11,7 @@ use slotcast_wire::reply::Reply;
 use crate::argument::{integer, is_word};
 use crate::error::{CommandError, Outcome};
 use crate::spec::{Command, Flags, one_key};
-use crate::stream::idempotence::{DEFAULTS, parse_defaults};
+use crate::stream::idempotence::{DEFAULTS, parse_retention, with_retention};
 use crate::stream::{GROUP, id, names_producer};
 
 /// The rows of this file.
@@ -43,10 +43,7 @@ pub fn with_defaults(args: Args<'_>, defaults: Retention) -> Option<OwnedArgs> {
     if defaults == Retention::default() || !may_use_them() {
         return None;
     }
-    let duration = defaults.duration.to_string();
-    let size = defaults.size.to_string();
-    let option = [DEFAULTS, &duration, &size].map(str::as_bytes);
-    Some(args.to(2).iter().chain(option).chain(args.from(2)).collect())
+    Some(with_retention(args, 2, DEFAULTS, defaults))
 }
 
 /// One of XCFGSET's two parameters.
@@ -75,7 +72,7 @@ impl Parameter {
 /// XCFGSET key [IDMP-DURATION seconds] [IDMP-MAXSIZE count]
 fn xcfgset(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
     keys.get::<Stream>(args.at(1))?.ok_or(CommandError::NO_SUCH_KEY)?;
-    let defaults = parse_defaults(args.from(2))?;
+    let defaults = parse_retention(DEFAULTS, args.from(2))?;
     let mut duration = Parameter { name: "IDMP-DURATION", range: DURATIONS, unit: "seconds", value: None };
     let mut size = Parameter { name: "IDMP-MAXSIZE", range: SIZES, unit: "entries", value: None };
     let words = args.from(if defaults.is_some() { 5 } else { 2 });

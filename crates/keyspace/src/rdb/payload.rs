@@ -108,6 +108,11 @@ pub fn restore(payload: &[u8], rules: u16) -> Result<Value, Refused> {
     read(value, version, rules).map_err(Refused::Unfit)
 }
 
+/// Whether this payload holds a stream in a form from before Redis 8.6, which has no place for producers.
+pub fn is_plain_stream(payload: &[u8]) -> bool {
+    matches!(payload.first(), Some(15 | 19 | 21))
+}
+
 /// Whether Redis needs a module for this payload, as for a JSON document or a Bloom filter.
 pub fn is_of_module(payload: &[u8]) -> bool {
     payload.first() == Some(&MODULE_VALUE)

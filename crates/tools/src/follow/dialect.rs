@@ -1,11 +1,13 @@
 //! What a master's commands mean: which server it is, and the settings that their effects depend on.
 
 use slotcast_command::dialect::origin::Origin;
+use slotcast_keyspace::types::producers::Retention;
 
 use crate::client::connection::Connection;
 use crate::client::failure::Failure;
 use crate::client::reply::{field, lines, part, setting};
 use crate::import::filter_defaults::FilterDefaults;
+use crate::import::stream_defaults;
 
 /// The version of Redis 8.0's modules.
 const REDIS_8: u32 = 80000;
@@ -19,6 +21,8 @@ pub struct SourceDialect {
     pub filters: FilterDefaults,
     /// Whether it has Redis's Bloom filters, and refuses to tell those settings.
     pub hides_filters: bool,
+    /// Its `stream-idmp-*` settings.
+    pub streams: Retention,
 }
 
 impl SourceDialect {
@@ -38,8 +42,9 @@ impl SourceDialect {
             }
             _ => Origin::Redis7,
         };
+        let streams = ask_retention(node)?;
         if version_of("bf").is_none() || origin == Origin::Valkey {
-            return Ok(Self { origin, ..Self::default() });
+            return Ok(Self { origin, streams, ..Self::default() });
         }
         let mut outage = None;
         let mut hides_filters = false;
@@ -55,6 +60,18 @@ impl SourceDialect {
             hides_filters |= value.is_none();
             value
         });
-        outage.map_or(Ok(Self { origin, filters, hides_filters }), Err)
+        outage.map_or(Ok(Self { origin, filters, hides_filters, streams }), Err)
     }
+}
+
+/// The default stands in for settings that a master lacks or hides.
+fn ask_retention(node: &mut Connection) -> Result<Retention, Failure> {
+    let mut ask = |name| match node.attempt(&["CONFIG", "GET", name]) {
+        Ok(reply) => Ok(setting(&reply)),
+        Err(Failure::Lasting(_)) => Ok(None),
+        Err(outage) => Err(outage),
+    };
+    let [duration, size] = stream_defaults::DIRECTIVES;
+    let values = ask(duration)?.zip(ask(size)?);
+    Ok(values.and_then(|(duration, size)| Retention::new(duration, size)).unwrap_or_default())
 }

@@ -66,7 +66,11 @@ impl Loader<'_> {
     fn file(&self, path: &Path, source: &Source, origin: &mut Origin) -> Result<u64, String> {
         let may_be_empty = source.is_append_only();
         let replay = |origin| {
-            Replay::new(self.first, self.databases, self.now).with_dialect(origin, source.filters.clone())
+            Replay::new(self.first, self.databases, self.now).with_dialect(
+                origin,
+                source.filters.clone(),
+                source.streams,
+            )
         };
         let file = File::open(path).map_err(|error| error.to_string())?;
         // Looked at without seeking, as it may be a pipe.

@@ -15,6 +15,7 @@ mod recount;
 mod round;
 mod sender;
 pub mod source;
+pub mod stream_defaults;
 pub mod tally;
 
 use std::time::{Duration, Instant};

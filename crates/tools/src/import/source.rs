@@ -4,6 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use slotcast_config::Config;
+use slotcast_keyspace::types::producers::Retention;
 
 use crate::import::aof::manifest;
 use crate::import::filter_defaults::FilterDefaults;
@@ -17,18 +18,30 @@ pub struct Source {
     pub files: Vec<PathBuf>,
     /// The server's settings for new filters, which its files do not record.
     pub filters: FilterDefaults,
+    /// The same for new streams.
+    pub streams: Retention,
 }
 
 impl Source {
     /// One file as it is, whatever its name.
     pub fn file(path: &Path) -> Self {
-        Self { path: path.to_owned(), files: vec![path.to_owned()], filters: FilterDefaults::default() }
+        Self {
+            path: path.to_owned(),
+            files: vec![path.to_owned()],
+            filters: FilterDefaults::default(),
+            streams: Retention::default(),
+        }
     }
 
     /// The same files, as written by a Redis with this configuration.
     pub fn written_with(&self, config: &Config) -> Self {
+        let live = config.live();
         Self {
             filters: FilterDefaults::new(|name| config.module_settings.get(name).cloned()),
+            streams: Retention {
+                duration: live.stream_idmp_duration.into(),
+                size: live.stream_idmp_maxsize.into(),
+            },
             ..self.clone()
         }
     }
@@ -47,9 +60,8 @@ impl Source {
         if !path.is_dir() {
             return match has_extension(path, "manifest") {
                 true => Ok(vec![Self {
-                    path: path.to_owned(),
                     files: manifest::files(path).map_err(|why| refused(&why))?,
-                    filters: FilterDefaults::default(),
+                    ..Self::file(path)
                 }]),
                 false => Ok(vec![Self::file(path)]),
             };

@@ -20,7 +20,7 @@ use slotcast_command::table;
 use slotcast_keyspace::rdb::content::Content;
 use slotcast_keyspace::rdb::dialect::Dialect;
 use slotcast_keyspace::rdb::payload::dump_libraries;
-use slotcast_wire::args::Args;
+use slotcast_wire::args::{Args, OwnedArgs};
 use slotcast_wire::number::parse_i64;
 use slotcast_wire::slot::slot_of;
 
@@ -33,6 +33,7 @@ use crate::follow::rewrite::requests::{Emit, Output};
 use crate::follow::rewrite::value::{Header, send_content};
 use crate::follow::shards::{ALL_SLOTS, Shards};
 use crate::import::propagated::{Equivalent, equivalent};
+use crate::import::stream_defaults;
 
 /// Bytes of a name that a message quotes.
 const QUOTED_BYTES: usize = 200;
@@ -121,7 +122,11 @@ impl Rewriter {
             _ if command.runs_scripts() => Err(unsupported("it is a script in place of its effects")),
             // Such as PFCOUNT, which has only cached its result.
             _ if !command.may_change(args) => Ok(()),
-            _ => self.on_keys(command, args, out),
+            _ => {
+                let spelled_out = stream_defaults::spell_out(args, self.source.streams)
+                    .filter(|_| self.target == Dialect::Slotcast);
+                self.on_keys(command, spelled_out.as_ref().map_or(args, OwnedArgs::as_args), out)
+            }
         }
     }
 

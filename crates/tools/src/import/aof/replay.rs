@@ -22,6 +22,7 @@ use slotcast_keyspace::Keyspace;
 use slotcast_keyspace::effect::Nobody;
 use slotcast_keyspace::locked::{Execution, Locked};
 use slotcast_keyspace::rdb::dialect::Dialect;
+use slotcast_keyspace::types::producers::Retention;
 use slotcast_lua::logged::interpreter::{self, Call};
 use slotcast_lua::program::Program;
 use slotcast_wire::args::{Args, OwnedArgs};
@@ -32,6 +33,7 @@ use crate::client::reply::printable;
 use crate::client::server_error::{ErrorKind, ServerError};
 use crate::import::filter_defaults::FilterDefaults;
 use crate::import::propagated::{Equivalent, equivalent};
+use crate::import::stream_defaults;
 
 /// Errors that depend on the keys alone, and not on what this server supports.
 const AS_IN_REDIS: [ErrorKind; 3] = [ErrorKind::WrongType, ErrorKind::Exists, ErrorKind::NoSuchKey];
@@ -47,6 +49,7 @@ pub struct Replay<'k> {
     now: Millis,
     origin: Origin,
     filters: FilterDefaults,
+    streams: Retention,
     selected: u32,
     /// The commands since MULTI. A transaction counts whole or not at all.
     transaction: Option<Vec<OwnedArgs>>,
@@ -63,6 +66,7 @@ impl<'k> Replay<'k> {
             now,
             origin: Origin::Unknown,
             filters: FilterDefaults::default(),
+            streams: Retention::default(),
             selected: 0,
             transaction: None,
             failed: 0,
@@ -70,8 +74,13 @@ impl<'k> Replay<'k> {
     }
 
     /// For a file of such a server.
-    pub fn with_dialect(self, origin: Origin, filters: FilterDefaults) -> Self {
-        Self { origin, filters, ..self }
+    pub fn with_dialect(self, origin: Origin, filters: FilterDefaults, streams: Retention) -> Self {
+        let streams = match origin {
+            // They have no such settings, and their clients may fail on the fields that those add to XINFO.
+            Origin::Redis7 | Origin::Valkey => Retention::default(),
+            Origin::Redis8 | Origin::Unknown => streams,
+        };
+        Self { origin, filters, streams, ..self }
     }
 
     /// Whether a MULTI waits for its EXEC.
@@ -154,7 +163,10 @@ impl<'k> Replay<'k> {
             "xadd" | "xtrim" if is_in_script && trims_approximately(args) => {
                 Err("what `~` trims depends on the blocks of Redis's stream".into())
             }
-            _ => self.on_keys(command, args, reply),
+            _ => {
+                let spelled_out = stream_defaults::spell_out(args, self.streams);
+                self.on_keys(command, spelled_out.as_ref().map_or(args, OwnedArgs::as_args), reply)
+            }
         }
     }
 
