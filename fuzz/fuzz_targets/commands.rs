@@ -26,7 +26,11 @@ pub fn encoded(input: &[u8]) -> Vec<u8> {
 pub fn with_replay(origin: Origin, work: impl FnOnce(&mut Replay<'_>)) {
     thread_local!(static KEYSPACE: Arc<Keyspace> = Arc::new(Keyspace::new()));
     KEYSPACE.with(|keyspace| {
-        work(&mut Replay::new(keyspace, DATABASES, NOW).with_dialect(origin, Default::default()));
+        work(&mut Replay::new(keyspace, DATABASES, NOW).with_dialect(
+            origin,
+            Default::default(),
+            Default::default(),
+        ));
         let mut cleaner = Replay::new(keyspace, DATABASES, NOW);
         let mut run = |request: OwnedArgs| cleaner.take(request.as_args()).expect("a valid command");
         for database in keyspace.databases().filter(|database| database.usage().keys > 0) {
