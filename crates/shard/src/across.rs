@@ -62,6 +62,7 @@ impl Shard {
             marks: Default::default(),
             kept: Default::default(),
             arrived: Default::default(),
+            evicted_bytes: Default::default(),
             waiters: Waiters::default(),
             stalled: self.stalled.clone(),
             remote_sessions: Default::default(),

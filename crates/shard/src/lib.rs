@@ -92,6 +92,8 @@ pub struct Shard {
     pub kept: Mutex<Kept>,
     /// The last transfer that has brought slots, and how many bytes.
     pub arrived: Mutex<(TransferId, i64)>,
+    /// The bytes that evictions have freed in this database. The task that evicts takes the count, to pace writes by it.
+    pub evicted_bytes: AtomicU64,
     /// Who waits for elements of its keys.
     pub waiters: Waiters,
     /// Wakes their connections while changes no longer reach this replica.
@@ -163,6 +165,7 @@ impl Shard {
             marks: Mutex::default(),
             kept: Mutex::default(),
             arrived: Mutex::default(),
+            evicted_bytes: AtomicU64::default(),
             waiters: Waiters::default(),
             stalled: Arc::default(),
             remote_sessions: Sessions::default(),

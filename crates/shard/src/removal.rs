@@ -3,6 +3,8 @@
 //! The decision is the leader's (or the single node's). The removal is a write like any other, so every replica lets the same
 //! keys go, and whoever caches them hears of it.
 
+use std::sync::atomic::Ordering::Relaxed;
+
 use slotcast_keyspace::brief_wait::BriefWait;
 use slotcast_keyspace::effect::Change;
 use slotcast_keyspace::journal::entry::Entry;
@@ -107,13 +109,15 @@ impl Shard {
                 }
                 locked.execution =
                     if occasion.index.is_some() { Execution::Replicated } else { Execution::Alone };
+                let is_eviction = !matches!(cause, Cause::Expiry);
+                let victim = if is_eviction { locked.live(key) } else { None };
+                let bytes = victim.map_or(0, |record| record.usage().bytes as u64);
                 let gone = match cause {
                     Cause::Expiry => locked.expire(key).then_some(Change::Expired),
                     Cause::Eviction(version) => locked.evict(key, version),
                     Cause::EvictionUpTo(version) => locked.evict_up_to(key, version),
                 };
                 if locked.is_touched && keyspace.journal.is_on() {
-                    let is_eviction = !matches!(cause, Cause::Expiry);
                     let entry =
                         Entry::Removal { now: locked.now(), database: keyspace.number, key, is_eviction };
                     // An expired key reads as absent with or without this entry.
@@ -122,6 +126,7 @@ impl Shard {
                 }
                 if let Some(change) = gone.filter(|_| occasion.repeated.is_none()) {
                     self.observer.removed(change);
+                    self.evicted_bytes.fetch_add(bytes, Relaxed);
                 }
                 self.conclude(&mut locked, occasion);
                 drop(locked);

@@ -76,8 +76,6 @@ struct Reclaimer {
     /// The last sample of the keyspaces in `led`.
     coldness: BTreeMap<Database, Coldness>,
     sampled: Option<Basis>,
-    /// The node's count of evicted keys at the last look.
-    evicted: u64,
     /// Until when expiry rests.
     rests: Instant,
     /// How long it has worked since its last rest.
@@ -90,7 +88,7 @@ struct Reclaimer {
 /// [behind](help_to_expire).
 pub async fn reclaim(server: Arc<Server>, bus: Option<Bus>, workers: Workers, helpers: Arc<Notify>) {
     let (now, survey) = (Instant::now(), Survey::new(bus, &server.budget));
-    let (led, coldness, evicted, worked) = Default::default();
+    let (led, coldness, worked) = Default::default();
     let mut this = Reclaimer {
         server,
         workers,
@@ -98,7 +96,6 @@ pub async fn reclaim(server: Arc<Server>, bus: Option<Bus>, workers: Workers, he
         survey,
         coldness,
         sampled: None,
-        evicted,
         rests: now,
         worked,
         caught_up: now,
@@ -190,7 +187,7 @@ impl Reclaimer {
         if expires {
             self.pace(&live, now);
         }
-        self.tell_writers(replicas, &live, (key_bytes, &removing), now);
+        self.tell_writers(replicas, &live, &removing, now);
 
         budget.is_watched.store(!full.is_empty(), Relaxed);
         let next = match full.is_empty() {
@@ -294,15 +291,11 @@ impl Reclaimer {
     }
 
     /// Lets the request path know where writes wait, and wakes those that may need not any more.
-    fn tell_writers(
-        &mut self,
-        replicas: Replicas<'_>,
-        live: &Live,
-        (key_bytes, removing): (u64, &[GroupId]),
-        now: Instant,
-    ) {
-        let (budget, evicted) = (replicas.budget, self.server.context.metrics.evicted_keys.count());
-        let bytes = evicted.saturating_sub(std::mem::replace(&mut self.evicted, evicted)) * key_bytes;
+    fn tell_writers(&self, replicas: Replicas<'_>, live: &Live, removing: &[GroupId], now: Instant) {
+        let budget = &self.server.budget;
+        // The average key would not do: if the victims are much smaller, writes would wait until the whole excess is gone.
+        let databases = replicas.shards.values().flat_map(Shard::databases);
+        let bytes: u64 = databases.map(|shard| shard.evicted_bytes.swap(0, Relaxed)).sum();
         let peers = budget.peers.load();
         let mut has_room = live.maxmemory == 0 && peers.is_empty();
         for fill @ Fill { limit, used, pressure, .. } in replicas.fills(live.maxmemory, &peers) {
