@@ -159,10 +159,8 @@ def long_test_the_wait_outlasts_a_failover_and_a_finish() -> None:
     wait("the node has its keys", lambda: int(target.nodes[0].info()["used_memory"]) > 4 * MIB)
     target.wait_serving()
     source.call("CONFIG", "SET", "min-replicas-to-write", 99)
-    finishing = follow(source, target, "--finish")
-    finishing.wait_for("on each node")
-    obey(finishing.output(), target)
-    finishing.ends(0)
+    obey(follow(source, target, "--finish").ends(1, "run --finish again"), target)
+    follow(source, target, "--finish").ends(0)
     tool.ends(0)
     follow(source, target, "--verify").ends(0, "1000 keys equal")
     assert source.info()["sync_full"] == "1"

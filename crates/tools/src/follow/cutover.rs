@@ -28,8 +28,12 @@ const QUIET: Duration = Duration::from_secs(2);
 const HELD: Duration = Duration::from_secs(3);
 /// Writes that go on for so long are a refusal.
 const WRITES_PATIENCE: Duration = Duration::from_secs(5);
+/// A target that is behind is asked so often whether it is full. That ends the wait, since the application cannot write meanwhile.
+const ROOM_PATIENCE: Duration = Duration::from_secs(5);
 /// A running tool sends each shard a batch every second.
 const TOOL_SILENCE_MS: u64 = 1500;
+/// A tool that has sent no batch for so long is gone.
+const TOOL_GONE_MS: u64 = 10_000;
 /// Positions that stand still for so long show that no tool is still emptying its spool.
 const SETTLE: Duration = Duration::from_millis(1200);
 /// A longer wait is explained.
@@ -175,6 +179,7 @@ impl Cutover<'_> {
     ) -> Result<Vec<Mark>, String> {
         let (mut goal, began) = (marks(self.source)?, Instant::now());
         let (mut quiet_at, mut has_seen_writes, mut has_explained) = (began + QUIET, false, false);
+        let mut room_check_at = began + ROOM_PATIENCE;
         loop {
             let (asked_at, now) = (Instant::now(), marks(self.source)?);
             let is_fenced = now.iter().all(|mark| mark.refuses_writes);
@@ -202,9 +207,12 @@ impl Cutover<'_> {
                 follow(is_unattended)?;
                 if began.elapsed() > SILENT_WAIT && !std::mem::replace(&mut has_explained, true) {
                     self.progress.note("waiting: the target does not have everything yet");
-                    if let Some(shortage) = Shortage::find(importer) {
-                        self.progress.note(format_args!("warning: {}", shortage.advice));
+                }
+                if asked_at >= room_check_at {
+                    if let Some(shortage) = Shortage::find(importer, &self.id.0) {
+                        return Err(format!("{}, and run --finish again", shortage.advice));
                     }
+                    room_check_at = Instant::now() + ROOM_PATIENCE;
                 }
             }
             thread::sleep((began.elapsed() / 8).clamp(SHORTEST_PAUSE, LONGEST_PAUSE));
@@ -292,6 +300,19 @@ pub fn finish_without_source(
     let reached = last_writes(&statuses);
     if reached != last_writes(&earlier) {
         return Err("writes of the source still arrive; run this again when they have stopped".into());
+    }
+    // The positions of a tool that waits for room stand still too, and its spool has the only copy of the last writes.
+    let has_tool =
+        statuses.iter().flat_map(|status| &status.sources).any(|stream| stream.silent_ms < TOOL_GONE_MS);
+    if has_tool
+        && !id.is_by_scan()
+        && let Some(shortage) = Shortage::find(importer, &id.0)
+    {
+        return Err(format!(
+            "{}, and run this again: the running `slotcast follow` may hold further writes. To give those up, stop it and wait {} s",
+            shortage.advice,
+            TOOL_GONE_MS / 1000
+        ));
     }
     end(importer, id)?;
     let positions = statuses.iter().flat_map(|status| &status.sources).map(|stream| &stream.position);

@@ -265,6 +265,24 @@ impl Importer {
         Ok(bytes(&self.ask("APPLY", shard, &words)?).to_vec())
     }
 
+    /// How a shard refuses a batch that adds data, if it is full. A shard judges the room before the position, and no source has the
+    /// position that this batch expects, so nothing is applied.
+    pub fn lack_of_room(&mut self, shard: usize, id: &str) -> Option<ServerError> {
+        let request = OwnedArgs::from_iter(["FUNCTION", "LOAD", ""]);
+        let batch = Batch {
+            id,
+            source: b"probe",
+            expected: b"never",
+            new: b"never",
+            progress: Progress::default(),
+            requests: request.encoded(),
+        };
+        match self.apply(shard, &batch) {
+            Err(ImportError::Full(refusal)) => Some(refusal),
+            _ => None,
+        }
+    }
+
     /// The first shard's leader's reply to a request without keys.
     pub fn command(&mut self, words: &[&str]) -> Result<OwnedFrame, Failure> {
         self.leaders.request(0, OwnedArgs::from_iter(words).encoded())

@@ -27,7 +27,8 @@ pub fn check(masters: &[Server], target: &Target, shards: usize, needed: &Estima
     let replicas = nodes.command(&["CONFIG", "GET", "cluster-copies"]).ok().and_then(|reply| setting(&reply));
     let share = fullest_share(count.unwrap_or(1), replicas.unwrap_or(1), shards as u64);
     let bytes = needed.bytes as f64 * share;
-    judge(bytes as u64, (bytes * needed.persistent_share) as u64, &limits, findings);
+    let source_evicts = masters.iter().map(evicts).min().unwrap_or(Evicts::Nothing);
+    judge(bytes as u64, (bytes * needed.persistent_share) as u64, source_evicts, &limits, findings);
     if let Some(doubt) = &needed.doubt {
         findings
             .remarks
@@ -43,7 +44,7 @@ fn fullest_share(nodes: u64, replicas: u64, shards: u64) -> f64 {
 }
 
 /// A node is to take `bytes`, of which `persistent` have no deadline.
-fn judge(bytes: u64, persistent: u64, limits: &Limits, findings: &mut Findings) {
+fn judge(bytes: u64, persistent: u64, source_evicts: Evicts, limits: &Limits, findings: &mut Findings) {
     let remedy = limits.remedy((bytes / ADVISED_PERCENT).saturating_mul(100));
     let size = format!("the source's keys take about {} on a node of the target", HumanBytes(bytes));
     let fact = format!("{size}, which has room for {} during an import", HumanBytes(limits.room()));
@@ -67,17 +68,23 @@ fn judge(bytes: u64, persistent: u64, limits: &Limits, findings: &mut Findings) 
     }
     if bytes > limits.maxmemory {
         let excess = HumanBytes(bytes - limits.maxmemory);
-        findings
-            .remarks
-            .push(format!("after --finish it evicts about {excess}, down to its maxmemory of {maxmemory}"));
+        let loss = format!("after --finish it evicts about {excess}, down to its maxmemory of {maxmemory}");
+        if source_evicts < limits.evicts {
+            findings.warn(&format!("the target drops keys that the source would keep: {loss}"), &remedy);
+        } else {
+            findings.remarks.push(loss);
+        }
     }
+}
+
+/// A policy has no effect without a `maxmemory`.
+fn evicts(master: &Server) -> Evicts {
+    if number(&master.report, "maxmemory") > Some(0) { Evicts::of(&master.report) } else { Evicts::Nothing }
 }
 
 /// A cache's application keeps adding keys, and counts on their eviction.
 fn check_policy(masters: &[Server], limits: &Limits, findings: &mut Findings) {
-    let evicts_more = |master: &&Server| {
-        number(&master.report, "maxmemory") > Some(0) && Evicts::of(&master.report) > limits.evicts
-    };
+    let evicts_more = |master: &&Server| evicts(master) > limits.evicts;
     let policy =
         masters.iter().find(evicts_more).and_then(|master| field(&master.report, "maxmemory_policy"));
     if let Some(policy) = policy.filter(|_| limits.maxmemory != UNLIMITED) {

@@ -43,9 +43,10 @@ impl Shortage {
         }
     }
 
-    /// For a run that sends no batches itself: the shortage of a target whose keys have passed its limit.
-    pub fn find(target: &mut Importer) -> Option<Self> {
-        Usage::ask(target).filter(|usage| usage.used > usage.limits.import).map(Usage::memory_shortage)
+    /// For a run that sends no batches itself: the shortage of a target that would refuse one of this import.
+    pub fn find(target: &mut Importer, id: &str) -> Option<Self> {
+        let refusal = (0..target.shards().count()).find_map(|shard| target.lack_of_room(shard, id))?;
+        Some(Self::behind(&refusal, target))
     }
 }
 
