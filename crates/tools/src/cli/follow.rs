@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use crate::cli::outlook::Outlook;
+use crate::cli::outlook::{Outlook, STRICT};
 use crate::cli::output::say;
 use crate::cli::users::{self, Users, Wanted};
 use crate::client::nodes::Nodes;
@@ -138,15 +138,17 @@ impl Follow {
             "{verb} the import from {}; the target refuses writes until --finish or --abort",
             id.source()
         ));
-        if is_by_scan {
+        let was_stopped = if is_by_scan {
             by_scan::follow(source.nodes()?, self.target_nodes()?)?;
+            false
         } else {
             let progress = Arc::new(Progress::new(source.masters().len()));
             self.outlook().during(&importer, &progress, |stop| {
                 psync::follow(&source, importer.target(), &id.0, &self.spool_dir, &progress, stop)
-            })?;
-        }
+            })?
+        };
         match Standing::of(&importer.statuses()?) {
+            Standing::Open(open) if was_stopped && open == id => return Err(STRICT.into()),
             Standing::Ended(ended) if ended == id => {}
             // Exit code 0 promises that all shards take writes, also if --finish was killed.
             Standing::Ending(ended) if ended == id => cutover::end(&mut importer, &id)?,

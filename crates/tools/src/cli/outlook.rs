@@ -17,7 +17,9 @@ use crate::follow::source::Source;
 use crate::follow::target::Importer;
 
 const UNJUDGED: &str = "writes are not judged as a client's would be";
-const STRICT: &str = "--strict: the application may fail at the target, as the warnings say. The import stays open. Run this \
+const RESTART: &str = "Then start `slotcast follow` again, and let it see what the application usually does";
+/// The error of a run that `--strict` has ended.
+pub const STRICT: &str = "--strict: the application may fail at the target, as the warnings say. The import stays open. Run this \
                       again when the target is ready; leave out --strict if you have changed the application, or will change \
                       the target after --finish";
 
@@ -46,13 +48,13 @@ impl Outlook {
         Ok(())
     }
 
-    /// Reports refusals while `follow` runs, which must return soon after its flag is set.
+    /// Reports refusals while `follow` runs, which must return soon after its flag is set. Returns whether `--strict` has set it.
     pub fn during(
         self,
         target: &Importer,
         progress: &Arc<Progress>,
         follow: impl FnOnce(&AtomicBool) -> Result<(), String>,
-    ) -> Result<(), String> {
+    ) -> Result<bool, String> {
         let stop = Arc::new(AtomicBool::new(false));
         let (_running, ended) = mpsc::channel();
         let show = {
@@ -69,7 +71,7 @@ impl Outlook {
         let watcher = thread::Builder::new().spawn(move || watch(target, &ended, show));
         watcher.map_err(|error| format!("no thread can be started: {error}"))?;
         follow(&stop)?;
-        if stop.load(Ordering::Relaxed) { Err(STRICT.into()) } else { Ok(()) }
+        Ok(stop.load(Ordering::Relaxed))
     }
 
     /// The last step before the target is opened. `source` is `None` if that is lost.
@@ -97,7 +99,7 @@ impl Outlook {
             return Ok(concerns);
         }
         match Report::read(target)? {
-            Report::Unjudged(why) => concerns.push(format!("{UNJUDGED}: {why}")),
+            Report::Unjudged(why) => concerns.push(format!("{UNJUDGED}: {why}. {RESTART}")),
             Report::Judged(findings) if has_counts => {
                 concerns.extend(findings.into_iter().map(|finding| finding.text))
             }

@@ -22,7 +22,7 @@ pub fn run(
     let users = backup.users.as_deref().filter(|_| wanted != Wanted::None).map(users::read).transpose()?;
     let files = backup.check()?;
     let mut nodes = Nodes::ask(target)?;
-    let sent = import::send(&files, &mut nodes, replace)?;
+    let sent = import::send(&files, &mut nodes, replace, is_strict)?;
     report("keys", sent.keys);
     report("function libraries", sent.libraries);
     // Last, as they may take this client's rights away.

@@ -82,20 +82,20 @@ impl Import {
     /// Does it; returns what became of the keys, and of the libraries of functions. An error is for people.
     pub fn run(&self) -> Result<(Tally, Tally), String> {
         let files = Checked::all(&self.sources)?;
-        let report = send(&files, &mut Nodes::ask(self.target.clone())?, self.replace)?;
+        let report = send(&files, &mut Nodes::ask(self.target.clone())?, self.replace, self.is_strict)?;
         report.completeness(self.is_strict).map(|()| (report.keys, report.libraries))
     }
 }
 
 /// The same for files that are checked already.
-pub fn send(files: &[Checked], nodes: &mut Nodes, replace: bool) -> Result<Report, String> {
+pub fn send(files: &[Checked], nodes: &mut Nodes, replace: bool, is_strict: bool) -> Result<Report, String> {
     reach_databases(files, nodes)?;
     for file in files {
         info!(keys = file.keys(), "{} is whole; its keys go to {}", file.path.display(), nodes.entry());
     }
     let begun = Instant::now();
     let libraries = send_libraries(files, nodes, replace)?;
-    let report = Report { libraries, ..send_keys(files, nodes, replace)? };
+    let report = Report { libraries, ..send_keys(files, nodes, replace, is_strict)? };
     let (Tally { restored, kept, expired, gone }, seconds) = (report.keys, begun.elapsed().as_secs_f32());
     info!(restored, kept, expired, gone, seconds, "done; kept are keys that were there already");
     if gone > 0 {
@@ -162,7 +162,7 @@ fn send_libraries(files: &[Checked], nodes: &mut Nodes, replace: bool) -> Result
 }
 
 /// The report counts no libraries.
-fn send_keys(files: &[Checked], nodes: &mut Nodes, replace: bool) -> Result<Report, String> {
+fn send_keys(files: &[Checked], nodes: &mut Nodes, replace: bool, is_strict: bool) -> Result<Report, String> {
     let (total, database) = (files.iter().map(Checked::keys).sum(), nodes.target.database);
     let (bar, mut told) = (progress::keys("sending", total), Instant::now());
     let mut sender = Sender::new(nodes, replace);
@@ -178,11 +178,11 @@ fn send_keys(files: &[Checked], nodes: &mut Nodes, replace: bool) -> Result<Repo
     })?;
     sender.flush()?;
     drop(bar);
-    let Sender { mut tally, restored, refusals, .. } = sender;
+    let Sender { mut tally, present, refusals, .. } = sender;
     tally.expired += files.iter().map(|file| file.expired).sum::<u64>();
     let mut is_recounted = true;
-    if tally.restored > 0 {
-        match recount(nodes, files, database, &restored, tally) {
+    if tally.restored > 0 || is_strict {
+        match recount(nodes, files, database, &present, tally, is_strict) {
             Ok(counted) => tally = counted,
             Err(why) => {
                 is_recounted = false;

@@ -15,7 +15,7 @@ use crate::client::reply::{bytes, setting};
 use crate::client::server_error::{ErrorKind, ServerError};
 use crate::import::checked::Outgoing;
 use crate::import::round::{Request, Round};
-use crate::import::tally::{Positions, Tally};
+use crate::import::tally::{Present, Tally};
 
 /// Bytes of a value that goes in one RESTORE; a larger one would hold its shard up.
 const WHOLE_BYTES: u64 = 8 << 20;
@@ -35,8 +35,8 @@ pub struct Sender<'a> {
     round: Round<usize>,
     /// What the servers have answered so far.
     pub tally: Tally,
-    /// The keys that they have taken.
-    pub restored: Positions,
+    /// The keys that they have taken, or had already.
+    pub present: Present,
     /// A sentence on each key that they have refused.
     pub refusals: Vec<String>,
 }
@@ -56,7 +56,7 @@ impl<'a> Sender<'a> {
             dialect,
             round: Round::default(),
             tally: Tally::default(),
-            restored: Positions::default(),
+            present: Present::default(),
             refusals: Vec::new(),
         }
     }
@@ -161,9 +161,12 @@ impl<'a> Sender<'a> {
         match outcome {
             Outcome::Restored => {
                 self.tally.restored += 1;
-                self.restored.insert(position);
+                self.present.restored.insert(position);
             }
-            Outcome::Kept => self.tally.kept += 1,
+            Outcome::Kept => {
+                self.tally.kept += 1;
+                self.present.kept.insert(position);
+            }
             Outcome::Expired => self.tally.expired += 1,
         }
     }

@@ -5,12 +5,21 @@
 pub struct Tally {
     /// They got the file's value, and were there at the end.
     pub restored: u64,
-    /// They were there before, and were left as they were.
+    /// They were there before, and were left as they were to the end.
     pub kept: u64,
     /// Their time had passed by the end.
     pub expired: u64,
-    /// They got the file's value, but were evicted or removed by the end.
+    /// They were restored or kept, but evicted or removed by the end.
     pub gone: u64,
+}
+
+/// The keys that the target had when it answered for them.
+#[derive(Default)]
+pub struct Present {
+    /// With the file's value.
+    pub restored: Positions,
+    /// With their own. Later keys can evict these too.
+    pub kept: Positions,
 }
 
 /// A set of keys by their positions in the files, at one bit each.

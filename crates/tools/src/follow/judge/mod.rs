@@ -62,23 +62,24 @@ impl Judge {
             count(Kind::Arguments, 0);
         }
         if self.is_in_transaction {
-            self.transaction.add(command, key, length);
+            self.transaction.add(command, args, key, length);
         }
         if self.rules.takes_any_keys() {
             return;
         }
         if database > 0 || is_about_databases(command, args) {
-            count(Kind::Database, 0);
-        } else if self.is_in_transaction {
-            self.place_keys(command, args);
-        } else if spans_slots(command, args) && !self.rules.splits(command) {
+            return count(Kind::Database, 0);
+        }
+        let needs_splitting = command.splits && spans_slots(command, args);
+        if needs_splitting && !self.rules.has_standalone_port {
+            count(Kind::Unsplit, 0);
+        }
+        if self.is_in_transaction {
+            self.transaction.place_keys(command, args, self.script_shards.as_ref());
+            self.transaction.has_split_write |= needs_splitting;
+        } else if !command.splits && spans_slots(command, args) {
             count(Kind::Slots, 0);
         }
-    }
-
-    fn place_keys(&mut self, command: &Command, args: Args<'_>) {
-        self.transaction.place_keys(command, args, self.script_shards.as_ref());
-        self.transaction.has_split_write |= self.rules.splits(command) && spans_slots(command, args);
     }
 
     fn without_keys(&mut self, args: Args<'_>, found: &mut Refusals) {

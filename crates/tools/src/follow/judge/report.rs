@@ -19,6 +19,8 @@ const PERIOD: Duration = Duration::from_secs(1);
 /// A kind is reported again when its count has grown by this factor.
 const REPEAT_FACTOR: u64 = 10;
 
+const ADD_PORT: &str = "Restart its nodes one by one with a standalone-port, and point the application there";
+
 /// What the target knows of the followed writes.
 pub enum Report {
     /// Nothing, with the cause and the remedy.
@@ -80,7 +82,11 @@ fn describe(kind: Option<Kind>, refused: &Refused, rules: Rules) -> Option<Strin
     let or_hash_tags = || format!("{}; or give such keys a common hash tag", way_to_any_keys(rules));
     let (what, remedy) = match kind {
         Some(Kind::Slots | Kind::Transaction | Kind::Database) if rules.takes_any_keys() => return None,
+        Some(Kind::Unsplit) if rules.has_standalone_port => return None,
         Some(Kind::Length) if refused.need <= rules.max_bulk as u64 => return None,
+        Some(Kind::Unsplit) => {
+            ("commands such as MSET and DEL over several slots, with CROSSSLOT", ADD_PORT.into())
+        }
         Some(Kind::Slots) => ("commands over several slots, with CROSSSLOT", or_hash_tags()),
         Some(Kind::Transaction) => {
             ("transactions and scripts over several slots, with CROSSSLOT", or_hash_tags())
@@ -109,7 +115,7 @@ fn describe(kind: Option<Kind>, refused: &Refused, rules: Rules) -> Option<Strin
 
 fn way_to_any_keys(rules: Rules) -> &'static str {
     match (rules.is_divided, rules.has_standalone_port) {
-        (false, _) => "Restart its nodes one by one with a standalone-port, and point the application there",
+        (false, _) => ADD_PORT,
         (true, true) => {
             "Send it `CLUSTER ARRANGE SHARDS 1` after --finish (or after --abort, and begin again), and point the \
              application at a standalone-port"

@@ -1,6 +1,5 @@
 //! The target's settings that decide what a client may send, and the reasons for which it refuses.
 
-use slotcast_command::spec::Command;
 use slotcast_keyspace::refusals::{Refusals, TOO_LONG};
 
 use crate::follow::target::{ImportError, Importer};
@@ -36,11 +35,6 @@ impl Rules {
     pub fn takes_any_keys(self) -> bool {
         !self.is_cluster || self.has_standalone_port && !self.is_divided
     }
-
-    /// Whether a request with this command may span slots, outside of transactions.
-    pub fn splits(self, command: &Command) -> bool {
-        self.has_standalone_port && command.splits
-    }
 }
 
 /// Why a client's write would be refused.
@@ -48,7 +42,9 @@ impl Rules {
 pub enum Kind {
     /// A command has keys in several slots.
     Slots,
-    /// A transaction or a script has.
+    /// The same, for a command that a standalone port would split.
+    Unsplit,
+    /// A transaction or a script has keys in several slots.
     Transaction,
     /// It uses a database other than 0.
     Database,
@@ -65,6 +61,7 @@ impl Kind {
     fn name(self) -> &'static str {
         match self {
             Self::Slots => "slots",
+            Self::Unsplit => "unsplit",
             Self::Transaction => "transaction",
             Self::Database => "database",
             Self::Length => TOO_LONG,
@@ -75,8 +72,15 @@ impl Kind {
 
     /// `None`: a later release has stored this name.
     pub fn named(name: &[u8]) -> Option<Self> {
-        let all =
-            [Self::Slots, Self::Transaction, Self::Database, Self::Length, Self::Arguments, Self::Command];
+        let all = [
+            Self::Slots,
+            Self::Unsplit,
+            Self::Transaction,
+            Self::Database,
+            Self::Length,
+            Self::Arguments,
+            Self::Command,
+        ];
         all.into_iter().find(|kind| kind.name().as_bytes() == name)
     }
 

@@ -30,6 +30,13 @@ fn a_transaction_counts_once_and_leaves_nothing_behind() {
 }
 
 #[test]
+fn a_removal_of_several_keys_is_a_clients_write() {
+    assert_eq!(count(false, "MULTI; DEL a b; INCR c; EXEC"), 1);
+    assert_eq!(count(false, "MULTI; DEL a b; UNLINK c d; EXEC"), 1);
+    assert_eq!(count(false, "MULTI; DEL a; DEL a b; EXEC"), 0);
+}
+
+#[test]
 fn the_needed_limit_is_the_lowest_that_the_parser_accepts() {
     let value = "v".repeat(BESIDE);
     for values in [1, 3] {

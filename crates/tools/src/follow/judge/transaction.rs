@@ -13,8 +13,6 @@ use slotcast_wire::slot::slot_of;
 use crate::follow::judge::rules::{Kind, Rules};
 use crate::follow::shards::Shards;
 
-/// How a source passes on an expiry or an eviction.
-const REMOVALS: [&str; 3] = ["del", "unlink", "hdel"];
 /// Bytes of a key that an example quotes.
 const QUOTED_BYTES: usize = 56;
 
@@ -22,6 +20,11 @@ const QUOTED_BYTES: usize = 56;
 pub fn example(name: &[u8], key: &[u8]) -> String {
     let key = key[..key.len().min(QUOTED_BYTES)].escape_ascii();
     format!("{} {key}", name.to_ascii_uppercase().escape_ascii()).trim_end().into()
+}
+
+/// Whether a source passes on an expiry or an eviction in this form, which has one key.
+fn may_be_expiry(command: &Command, args: Args<'_>) -> bool {
+    command.name == "hdel" || matches!(command.name, "del" | "unlink") && args.len() == 2
 }
 
 /// A command that may become an example. Its buffer is reused.
@@ -47,7 +50,7 @@ impl Quote {
 #[derive(Default)]
 pub struct Transaction {
     bytes: usize,
-    /// Commands other than removals.
+    /// Commands that only a client can have caused.
     writes: usize,
     /// Whether one is over several slots, and would be split if it came alone.
     pub has_split_write: bool,
@@ -65,12 +68,12 @@ impl Transaction {
         *self = Self { first, stray, ..Self::default() };
     }
 
-    pub fn add(&mut self, command: &Command, key: &[u8], length: usize) {
+    pub fn add(&mut self, command: &Command, args: Args<'_>, key: &[u8], length: usize) {
         if self.bytes == 0 {
             self.first.set(command, key);
         }
         self.bytes = self.bytes.saturating_add(length);
-        self.writes += usize::from(!REMOVALS.contains(&command.name));
+        self.writes += usize::from(!may_be_expiry(command, args));
     }
 
     /// Notes whether all keys so far share a slot, or one of these `shards`.

@@ -9,11 +9,19 @@ use crate::client::reply::{bytes, elements, lines, part};
 use crate::follow::source::Source;
 use crate::follow::target::Importer;
 
+/// The tool sends it itself, so it must not count even where the source does not mark it as an administrator's.
+const OWN_COMMAND: &str = "psync";
+
 /// What a master's INFO shows it to have run since its statistics were reset.
 pub fn used(report: &OwnedFrame) -> impl Iterator<Item = String> + use<> {
     let counts = lines(report, "cmdstat_").into_iter();
     let succeeded = counts.filter(|(_, line)| part::<u64>(line, "calls") > part(line, "failed_calls"));
     succeeded.map(|(name, _)| name.to_lowercase())
+}
+
+/// By an entry of COMMAND INFO.
+fn is_for_administrators(entry: &OwnedFrame) -> bool {
+    elements(entry).get(2).is_some_and(|flags| elements(flags).iter().any(|flag| bytes(flag) == b"admin"))
 }
 
 /// A cause and a remedy, if the target lacks any. Administrators' commands are left out, since replicas and Sentinels send them too.
@@ -22,15 +30,15 @@ pub fn lacking(source: &Source, target: &mut Importer) -> Option<String> {
     for master in source.masters() {
         let Ok((_, mut node)) = source.connect(master, PATIENCE) else { continue };
         let Ok(report) = node.attempt(&["INFO", "commandstats"]) else { continue };
-        let used = Vec::from_iter(used(&report));
+        let used = Vec::from_iter(used(&report).filter(|name| name != OWN_COMMAND));
         if used.is_empty() {
             continue;
         }
         let words = Vec::from_iter(["COMMAND", "INFO"].into_iter().chain(used.iter().map(String::as_str)));
-        let (Ok(theirs), Ok(ours)) = (node.attempt(&words), target.command(&words)) else { continue };
-        for (name, (theirs, ours)) in used.iter().zip(elements(&theirs).iter().zip(elements(&ours))) {
-            let Some(flags) = elements(theirs).get(2).map(elements) else { continue };
-            if elements(ours).is_empty() && !flags.iter().any(|flag| bytes(flag) == b"admin") {
+        let Ok(ours) = target.command(&words) else { continue };
+        let theirs = node.attempt(&words).unwrap_or(OwnedFrame::Null);
+        for (at, (name, ours)) in used.iter().zip(elements(&ours)).enumerate() {
+            if elements(ours).is_empty() && !elements(&theirs).get(at).is_some_and(is_for_administrators) {
                 names.insert(name.to_uppercase().replace('|', " "));
             }
         }
