@@ -35,7 +35,7 @@ pub fn fetch(
     file: &mut File,
     bar: &ProgressBar,
 ) -> Result<Answer, Failure> {
-    let passing = |why: ServerError| Failure::Passing(why.about(&address));
+    let passing = |why: ServerError| Failure::Passing(why.about(address));
     let mut node = Connection::open(address, target, PATIENCE).map_err(passing)?;
     // Otherwise Redis would collect its writes for a replica. One that does not know the option sends the file all the same.
     let _ = node.command(&["REPLCONF", "rdb-only", "1"]);

@@ -93,7 +93,7 @@ impl Writer {
         self.node.send(&std::mem::take(&mut self.requests)).map_err(Failure::Passing)?;
         std::mem::take(&mut self.names).iter().try_for_each(|name| {
             let reply = self.node.reply().map_err(Failure::Passing)?;
-            first_error(&[reply]).map_err(|why| why.about(&key_label(self.database, name)))
+            first_error(&[reply]).map_err(|why| why.about(key_label(self.database, name)))
         })
     }
 
@@ -301,7 +301,7 @@ impl Sink for IntoRedis {
             }
         });
         let sent = sent.and_then(|()| writer.send_slice(name, &slice));
-        sent.map_err(|why| of_target(why.about(&key_label(database, name))))
+        sent.map_err(|why| of_target(why.about(key_label(database, name))))
     }
 
     fn remove(&mut self, database: u64, name: &[u8]) -> Result<(), Failure> {

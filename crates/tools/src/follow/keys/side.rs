@@ -64,7 +64,7 @@ pub fn key_label(database: u64, name: &[u8]) -> String {
 
 /// A connection that is never opened again unnoticed, unlike those that [`Nodes`] keeps.
 pub fn connect(nodes: &Nodes, address: &Address) -> Result<Connection, Failure> {
-    Connection::open(address, &nodes.target, PATIENCE).map_err(|why| Failure::Passing(why.about(&address)))
+    Connection::open(address, &nodes.target, PATIENCE).map_err(|why| Failure::Passing(why.about(address)))
 }
 
 /// The masters, if each slot has one: the keys of another slot would look removed.
@@ -433,7 +433,7 @@ impl Reads<'_> {
         for &at in &keys[..count] {
             let replies: Result<Vec<_>, _> = self.commands.iter().map(|_| node.reply()).collect();
             let replies = replies.map_err(Failure::Passing)?;
-            first_error(&replies).map_err(|why| why.about(&key_label(self.database, &self.names[at])))?;
+            first_error(&replies).map_err(|why| why.about(key_label(self.database, &self.names[at])))?;
             received += replies.last().map_or(0, |reply| bytes(reply).len());
             if let Err(refusal) = (self.take)(at, &replies) {
                 self.refusal = Some(refusal);
