@@ -14,6 +14,7 @@ use libfuzzer_sys::fuzz_target;
 use slotcast_command::dialect::origin::Origin;
 use slotcast_keyspace::rdb::dialect::Dialect;
 use slotcast_keyspace::refusals::Refusals;
+use slotcast_keyspace::types::producers::Retention;
 use slotcast_tools::client::reply::first_reply;
 use slotcast_tools::client::server_error::ServerError;
 use slotcast_tools::client::transfer::Transfer;
@@ -30,6 +31,7 @@ static REWRITERS: LazyLock<[Rewriter; 2]> = LazyLock::new(|| {
     let source = SourceDialect {
         origin: Origin::Unknown,
         filters: FilterDefaults::new(|_| Some("4".into())),
+        streams: Retention::new(5, 5).expect("within the limits"),
         ..SourceDialect::default()
     };
     let rules = Rules { max_bulk: 64, is_cluster: true, is_divided: true, has_standalone_port: true };
