@@ -29,6 +29,17 @@ def test_finish_does_not_wait_for_room() -> None:
     follow(source, target, "--verify").ends(0, "no difference")
 
 
+def test_a_target_that_has_everything_and_is_full_fails_a_strict_finish() -> None:
+    source = add_pages(Redis(), 3600)
+    target = Slotcast()
+    caught_up(source, target, follow(source, target))
+    target.call("CONFIG", "SET", "maxmemory", "2mb", "maxmemory-policy", "noeviction")
+    source.call("CONFIG", "SET", "min-replicas-to-write", 99)
+    obey(follow(source, target, "--finish", "--strict").ends(1, "refused after the cutover"), target)
+    follow(source, target, "--finish", "--strict").ends(0)
+    assert target.call("SET", "written", 1) == "OK"
+
+
 def test_the_spooled_writes_of_a_lost_source_are_kept() -> None:
     source, target, _ = waiting_for_room("noeviction")
     add_pages(source, PAGES, name="pushing")  # These push the earlier pages out of the sockets' buffers.
@@ -42,6 +53,8 @@ def test_the_spooled_writes_of_a_lost_source_are_kept() -> None:
 def test_evicting_what_the_source_keeps_gets_a_warning() -> None:
     source = add_pages(Redis(), 3600)
     target = Slotcast(*limits(4))
+    follow(source, target, "--check").ends(0, "that the source would keep")
+    source.call("CONFIG", "SET", "maxmemory", "1gb", "maxmemory-policy", "allkeys-lru")
     obey(follow(source, target, "--check").ends(0, "that the source would keep"), target)
     moves_without_waiting(source, target)
     assert target.info()["evicted_keys"] == "0"

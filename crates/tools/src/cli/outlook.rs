@@ -13,6 +13,7 @@ use crate::follow::libraries;
 use crate::follow::preflight::commands::lacking;
 use crate::follow::preflight::findings::Findings;
 use crate::follow::progress::Progress;
+use crate::follow::room::shortage::Shortage;
 use crate::follow::source::Source;
 use crate::follow::target::Importer;
 
@@ -76,7 +77,11 @@ impl Outlook {
 
     /// The last step before the target is opened. `source` is `None` if that is lost.
     pub fn approve(self, source: Option<&Source>, target: &mut Importer) -> Result<(), String> {
-        let concerns = self.concerns(source, target, true)?;
+        let mut concerns = self.concerns(source, target, true)?;
+        let id = target.status(0)?.id;
+        if let Some(shortage) = Shortage::find(target, &id)?.filter(|found| !found.ends_with_the_import()) {
+            concerns.push(format!("writes may be refused after the cutover: {}", shortage.advice));
+        }
         warn(&concerns);
         if self.is_strict && !concerns.is_empty() {
             return Err(STRICT.into());

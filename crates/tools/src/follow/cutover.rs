@@ -209,7 +209,7 @@ impl Cutover<'_> {
                     self.progress.note("waiting: the target does not have everything yet");
                 }
                 if asked_at >= room_check_at {
-                    if let Some(shortage) = Shortage::find(importer, &self.id.0) {
+                    if let Some(shortage) = Shortage::find(importer, &self.id.0)? {
                         return Err(format!("{}, and run --finish again", shortage.advice));
                     }
                     room_check_at = Instant::now() + ROOM_PATIENCE;
@@ -282,6 +282,8 @@ pub fn finish_without_source(
             "the source is not lost: it answers and has its keys; run --finish without --source-lost".into(),
         );
     }
+    // Room that comes only at the end of the pause would leave the tool no time to use it.
+    refuse_while_full(importer, id, &earlier)?;
     thread::sleep(SETTLE);
     let statuses = importer.statuses()?;
     let is_copied = |stream: &SourceStatus| match id.is_by_scan() {
@@ -301,19 +303,7 @@ pub fn finish_without_source(
     if reached != last_writes(&earlier) {
         return Err("writes of the source still arrive; run this again when they have stopped".into());
     }
-    // The positions of a tool that waits for room stand still too, and its spool has the only copy of the last writes.
-    let has_tool =
-        statuses.iter().flat_map(|status| &status.sources).any(|stream| stream.silent_ms < TOOL_GONE_MS);
-    if has_tool
-        && !id.is_by_scan()
-        && let Some(shortage) = Shortage::find(importer, &id.0)
-    {
-        return Err(format!(
-            "{}, and run this again: the running `slotcast follow` may hold further writes. To give those up, stop it and wait {} s",
-            shortage.advice,
-            TOOL_GONE_MS / 1000
-        ));
-    }
+    refuse_while_full(importer, id, &statuses)?;
     end(importer, id)?;
     let positions = statuses.iter().flat_map(|status| &status.sources).map(|stream| &stream.position);
     let is_within_write =
@@ -328,6 +318,23 @@ pub fn finish_without_source(
         }
         false => "the source's last writes may be missing",
     })
+}
+
+/// The positions of a tool that waits for room stand still, and its spool has the only copy of the last writes.
+fn refuse_while_full(importer: &mut Importer, id: &Id, statuses: &[Status]) -> Result<(), String> {
+    let has_tool =
+        statuses.iter().flat_map(|status| &status.sources).any(|stream| stream.silent_ms < TOOL_GONE_MS);
+    if has_tool
+        && !id.is_by_scan()
+        && let Some(shortage) = Shortage::find(importer, &id.0)?
+    {
+        return Err(format!(
+            "{}, and run this again: the running `slotcast follow` may hold further writes. To give those up, stop it and wait {} s",
+            shortage.advice,
+            TOOL_GONE_MS / 1000
+        ));
+    }
+    Ok(())
 }
 
 /// Each shard's last write of each master, with the slices applied of it. A surviving master's pings and messages do not count.

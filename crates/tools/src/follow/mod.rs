@@ -17,7 +17,7 @@ pub mod progress;
 pub mod psync;
 pub mod put_back;
 pub mod rewrite;
-mod room;
+pub(crate) mod room;
 pub mod settings;
 pub mod shards;
 pub mod source;

@@ -267,7 +267,7 @@ impl Importer {
 
     /// How a shard refuses a batch that adds data, if it is full. A shard judges the room before the position, and no source has the
     /// position that this batch expects, so nothing is applied.
-    pub fn lack_of_room(&mut self, shard: usize, id: &str) -> Option<ServerError> {
+    pub fn lack_of_room(&mut self, shard: usize, id: &str) -> Result<Option<ServerError>, ImportError> {
         let request = OwnedArgs::from_iter(["FUNCTION", "LOAD", ""]);
         let batch = Batch {
             id,
@@ -278,8 +278,9 @@ impl Importer {
             requests: request.encoded(),
         };
         match self.apply(shard, &batch) {
-            Err(ImportError::Full(refusal)) => Some(refusal),
-            _ => None,
+            Err(ImportError::Full(refusal)) => Ok(Some(refusal)),
+            Err(outage @ ImportError::Unreachable(_)) => Err(outage),
+            _ => Ok(None),
         }
     }
 

@@ -27,7 +27,7 @@ pub fn check(masters: &[Server], target: &Target, shards: usize, needed: &Estima
     let replicas = nodes.command(&["CONFIG", "GET", "cluster-copies"]).ok().and_then(|reply| setting(&reply));
     let share = fullest_share(count.unwrap_or(1), replicas.unwrap_or(1), shards as u64);
     let bytes = needed.bytes as f64 * share;
-    let source_evicts = masters.iter().map(evicts).min().unwrap_or(Evicts::Nothing);
+    let source_evicts = masters.iter().map(evicts_now).min().unwrap_or(Evicts::Nothing);
     judge(bytes as u64, (bytes * needed.persistent_share) as u64, source_evicts, &limits, findings);
     if let Some(doubt) = &needed.doubt {
         findings
@@ -80,6 +80,12 @@ fn judge(bytes: u64, persistent: u64, source_evicts: Evicts, limits: &Limits, fi
 /// A policy has no effect without a `maxmemory`.
 fn evicts(master: &Server) -> Evicts {
     if number(&master.report, "maxmemory") > Some(0) { Evicts::of(&master.report) } else { Evicts::Nothing }
+}
+
+/// A policy has no effect far below the `maxmemory` either.
+fn evicts_now(master: &Server) -> Evicts {
+    let nearly_full = number(&master.report, "maxmemory").map(|limit| limit / 100 * ADVISED_PERCENT);
+    if number(&master.report, "used_memory") >= nearly_full { evicts(master) } else { Evicts::Nothing }
 }
 
 /// A cache's application keeps adding keys, and counts on their eviction.

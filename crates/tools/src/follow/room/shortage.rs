@@ -11,8 +11,8 @@ use crate::client::reply::number;
 use crate::client::server_error::{ErrorKind, ServerError};
 use crate::follow::keys::side::Side;
 use crate::follow::progress::Progress;
-use crate::follow::room::limits::{Limits, UNLIMITED, reports};
-use crate::follow::target::Importer;
+use crate::follow::room::limits::{Evicts, Limits, UNLIMITED, reports};
+use crate::follow::target::{ImportError, Importer};
 
 /// What the progress line says meanwhile.
 pub const WAITING: &str = "the target is full";
@@ -44,9 +44,18 @@ impl Shortage {
     }
 
     /// For a run that sends no batches itself: the shortage of a target that would refuse one of this import.
-    pub fn find(target: &mut Importer, id: &str) -> Option<Self> {
-        let refusal = (0..target.shards().count()).find_map(|shard| target.lack_of_room(shard, id))?;
-        Some(Self::behind(&refusal, target))
+    pub fn find(target: &mut Importer, id: &str) -> Result<Option<Self>, ImportError> {
+        for shard in 0..target.shards().count() {
+            if let Some(refusal) = target.lack_of_room(shard, id)? {
+                return Ok(Some(Self::behind(&refusal, target)));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Whether the end of the import surely cures it, as the target may then evict any key.
+    pub fn ends_with_the_import(&self) -> bool {
+        self.limits.as_ref().is_some_and(|limits| limits.evicts > Evicts::Volatile)
     }
 }
 
