@@ -65,9 +65,6 @@ def long_test_more_than_256_masters_are_scanned() -> None:
     resource.setrlimit(resource.RLIMIT_NOFILE, (USUAL_OPEN_FILES, resource.getrlimit(resource.RLIMIT_NOFILE)[1]))
     source = SilentCluster(257)
     target = Slotcast()
-    # The tool polls each subscription 20 times a second, which is too much with all masters on one machine.
-    for node in source.nodes:
-        node.call("ACL", "SETUSER", "default", "-subscribe")
     keys = [str(n) for n in range(50)]
     for key in keys:
         source.call("INCR", key)

@@ -85,6 +85,14 @@ impl Connection {
         self.stream.socket().set_read_timeout(Some(patience)).map_err(ServerError::from)
     }
 
+    /// Whether the socket is open and has no unread bytes. It does not wait.
+    pub fn is_idle(&mut self) -> bool {
+        let socket = self.stream.socket();
+        let peeked = socket.set_nonblocking(true).and_then(|()| socket.peek(&mut [0]));
+        socket.set_nonblocking(false).is_ok()
+            && peeked.is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
+    }
+
     /// Sends bytes as they are.
     pub fn send(&mut self, bytes: &[u8]) -> Result<(), ServerError> {
         self.stream.write_all(bytes).and_then(|()| self.stream.flush()).map_err(ServerError::from)

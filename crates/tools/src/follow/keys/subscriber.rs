@@ -50,6 +50,11 @@ impl Subscriber {
         read
     }
 
+    /// A master without messages is spared the PING.
+    fn is_idle(&self) -> bool {
+        self.node.lock().as_mut().is_ok_and(Connection::is_idle)
+    }
+
     fn read_to_pong(&self, node: &mut Connection) -> Result<(), ServerError> {
         node.send(OwnedArgs::from_iter(["PING"]).encoded())?;
         loop {
@@ -69,7 +74,8 @@ impl Subscriber {
 }
 
 fn keep_reading(subscriber: &Weak<Subscriber>) {
-    while subscriber.upgrade().is_some_and(|subscriber| subscriber.catch_up().is_ok()) {
+    while subscriber.upgrade().is_some_and(|subscriber| subscriber.is_idle() || subscriber.catch_up().is_ok())
+    {
         thread::sleep(READ_PERIOD);
     }
 }

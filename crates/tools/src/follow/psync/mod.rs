@@ -21,8 +21,6 @@ mod watch;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
-use nix::sys::resource::{Resource, getrlimit, setrlimit};
-
 use crate::client::target::Target;
 use crate::follow::progress::Progress;
 use crate::follow::psync::state::{Import, Permits};
@@ -41,9 +39,6 @@ pub fn follow(
     progress: &Progress,
     stop: &AtomicBool,
 ) -> Result<(), String> {
-    // There is a connection for each pair of a master and a shard.
-    let _ = getrlimit(Resource::RLIMIT_NOFILE)
-        .and_then(|(_, hard)| setrlimit(Resource::RLIMIT_NOFILE, hard, hard));
     let target = Importer::connect(target.clone())?;
     let import = &Import {
         source,

@@ -30,7 +30,9 @@ pub fn report(node: &mut Connection) -> Result<Report, Failure> {
     if number(&reply, "loading") == Some(1) {
         return Err(Failure::Passing("the source is loading its keys".into()));
     }
-    let unknown = || Failure::Lasting("the source's INFO has no replication id. Use --by-scan".into());
+    let unknown = || {
+        Failure::Lasting("the source's INFO has no replication id. Give the import up with --abort, and begin again with --by-scan".into())
+    };
     let backlog = match number(&reply, "repl_backlog_active") {
         Some(0) => u64::MAX,
         _ => number(&reply, "repl_backlog_first_byte_offset").unwrap_or(0).saturating_sub(1),
