@@ -120,6 +120,8 @@ def long_test_the_spool_covers_what_the_new_backlog_lacks() -> None:
     def wait_for_the_failover(_: object) -> bool:
         wait("the old master is gone", lambda: not old.is_running())
         wait("the tool has found the new one", lambda: "cmd=info" in new.call("CLIENT", "LIST"))
+        # The next session sends its first batch before it connects to the master.
+        gate.holds = no_batch
         return False
 
     gate.holds = wait_for_the_failover
@@ -129,7 +131,6 @@ def long_test_the_spool_covers_what_the_new_backlog_lacks() -> None:
     old.call("CONFIG", "SET", "shutdown-timeout", 0)
     old.terminate()
     caught_up(new, target, tool)
-    gate.holds = no_batch
     cut_over(new, target)
     assert new.info()["sync_full"] == "0"
 
