@@ -1,4 +1,4 @@
-# Prometheus rules for slotcast: what is worth waking somebody, and what can wait until morning. docs/monitoring.md says what to
+# Prometheus rules for slotcast: what is worth waking somebody, and what can wait until morning. docs/reference/monitoring.md says what to
 # do about each; CLUSTER HEALTH names the nodes. The rules are for one cluster, scraped at least every 15 s.
 groups:
   - name: slotcast

@@ -1,4 +1,4 @@
-//! What documents say of the sources is true. The table in docs/commands.md is what the rows say;
+//! What documents say of the sources is true. The table in docs/reference/commands.md is what the rows say;
 //! `UPDATE_GOLDEN=1 cargo test --test readme` writes it anew.
 
 use std::collections::BTreeMap;
@@ -34,17 +34,17 @@ fn shown(entry: &Entry) -> String {
 
 #[test]
 fn lists_every_command() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/commands.md");
-    let text = std::fs::read_to_string(&path).expect("docs/commands.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/reference/commands.md");
+    let text = std::fs::read_to_string(&path).expect("docs/reference/commands.md");
     let (before, rest) = text.split_once(BEGIN).expect("the table's begin");
     let (_, after) = rest.split_once(END).expect("the table's end");
     let expected = format!("{before}{}{after}", commands());
     if std::env::var_os("UPDATE_GOLDEN").is_some() {
-        std::fs::write(&path, &expected).expect("docs/commands.md can be written");
+        std::fs::write(&path, &expected).expect("docs/reference/commands.md can be written");
     } else {
         assert!(
             text == expected,
-            "docs/commands.md's commands differ from the rows: UPDATE_GOLDEN=1 cargo test --test readme"
+            "docs/reference/commands.md's commands differ from the rows: UPDATE_GOLDEN=1 cargo test --test readme"
         );
     }
 }
@@ -63,20 +63,24 @@ fn sources(folder: &Path) -> String {
 #[test]
 fn each_test_that_security_md_names_is_there() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let text = std::fs::read_to_string(root.join("docs/security.md")).expect("docs/security.md");
+    let text =
+        std::fs::read_to_string(root.join("docs/reference/security.md")).expect("docs/reference/security.md");
     let sources =
         ["src", "crates", "tests/cluster", "tests/server"].map(|folder| sources(&root.join(folder))).concat();
     let named = text.split('`').skip(1).step_by(2).filter(|name| name.matches('_').count() > 2);
     let named: Vec<&str> = named.collect();
     assert!(named.len() > 5, "the table names no tests");
     for name in named {
-        assert!(sources.contains(&format!("fn {name}(")), "docs/security.md names {name}, which is no test");
+        assert!(
+            sources.contains(&format!("fn {name}(")),
+            "docs/reference/security.md names {name}, which is no test"
+        );
     }
 }
 
 #[test]
 fn no_documented_import_empties_its_source() {
-    for page in ["README.md", "docs/backup.md"] {
+    for page in ["README.md", "docs/reference/backup.md"] {
         let text = std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(page)).expect(page);
         let imports = Vec::from_iter(text.lines().filter(|line| line.contains("--cluster-from")));
         assert!(

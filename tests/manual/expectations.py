@@ -155,11 +155,11 @@ MOVE = [
 
 CHECKS = {
     "README.md": README,
-    "docs/clients.md": [
+    "docs/reference/clients.md": [
         Check("--replica-port", "replica ports are listed", printed(":7013@.*slave")),
         Check("--replica-port", "the value is read", printed("^Ada$")),
     ],
-    "docs/configuration.md": [
+    "docs/reference/configuration.md": [
         Check("--check-config", "the file is accepted", printed("the configuration is good")),
         Check(
             "--maxmemory 1gb",
@@ -168,14 +168,14 @@ CHECKS = {
         ),
         Check("config set", "the limit changes", printed(f"^{2 << 30}$")),
     ],
-    "docs/monitoring.md": [
+    "docs/reference/monitoring.md": [
         Check("/metrics", "the metrics show three nodes", printed("^slotcast_nodes 3")),
         Check("/metrics", "the node is ready", printed("^ready$")),
     ],
-    "docs/sentinel.md": [Check("get-master-addr-by-name", "the master takes the write", printed("^OK$"))],
-    "docs/upgrade.md": [Check("restart", "the version is shown", printed("^cluster_version:[0-9]"))],
-    "docs/backup.md": BACKUP,
-    "docs/move-from-redis.md": MOVE,
-    "docs/regions.md": REGIONS,
-    "docs/operate.md": OPERATE,
+    "docs/reference/sentinel.md": [Check("get-master-addr-by-name", "the master takes the write", printed("^OK$"))],
+    "docs/reference/upgrade.md": [Check("restart", "the version is shown", printed("^cluster_version:[0-9]"))],
+    "docs/reference/backup.md": BACKUP,
+    "docs/reference/move-from-redis.md": MOVE,
+    "docs/reference/regions.md": REGIONS,
+    "docs/reference/operate.md": OPERATE,
 }

@@ -45,7 +45,7 @@ def objects(*flags: str, release: str = "cache") -> dict[tuple[str, str], dict]:
 
 
 def flags_of_the_page() -> list[str]:
-    page = (ROOT / "docs/kubernetes.md").read_text().replace("$IMAGE", "registry.example.com/slotcast")
+    page = (ROOT / "docs/reference/kubernetes.md").read_text().replace("$IMAGE", "registry.example.com/slotcast")
     return [shlex.split(value)[0] for value in re.findall(r"--set ('[^']*'|[^\s`]+)", page)]
 
 
@@ -173,8 +173,8 @@ def pods(network: Network) -> None:
         client.verify(nodes[-1])
 
     def paste_on(*containing: str) -> str:
-        definition = block("kubernetes.md", "on() {").splitlines()[0]
-        script = "\n".join([definition, *(block("kubernetes.md", text) for text in containing)])
+        definition = block("reference/kubernetes.md", "on() {").splitlines()[0]
+        script = "\n".join([definition, *(block("reference/kubernetes.md", text) for text in containing)])
         return paste(script, 'kubectl() { enter "$2" "${@:4}"; }', {f"{stateful.name}-{n}": pod for n, pod in enumerate(nodes)})
 
     nodes = stateful.bring_up(0)

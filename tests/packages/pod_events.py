@@ -93,7 +93,7 @@ def rotation(network: Network) -> None:
     stateful, old, nodes = install(network)
     new = Client(Machine(network), "NEW", old.cluster_port, old.standalone_port)
     new.keys = old.keys
-    page = (ROOT / "docs/kubernetes.md").read_text().replace("OLD", stateful.secrets["cluster-secret"])
+    page = (ROOT / "docs/reference/kubernetes.md").read_text().replace("OLD", stateful.secrets["cluster-secret"])
     changes = [json.loads(f"{{{text}}}") for text in re.findall(r"`change '([^']*)'`", page)]
     for step, client in enumerate((old, new)):
         stateful.secrets |= changes[step] | changes[step + 2]

@@ -1,4 +1,4 @@
-"""The Debian package and the tar file, installed and run by the blocks of docs/install.md."""
+"""The Debian package and the tar file, installed and run by the blocks of docs/reference/install.md."""
 
 import shlex
 import shutil
@@ -49,7 +49,7 @@ def start_service(machine: Machine, prefix: str) -> None:
 def paste(machine: Machine, prefix: str, containing: str, environment: dict[str, str] | None = None) -> str:
     """Runs a block of the page, and stands in for its `systemctl` lines."""
     output, script = "", []
-    for line in block("install.md", containing).splitlines():
+    for line in block("reference/install.md", containing).splitlines():
         if not line.startswith("sudo systemctl "):
             script.append(line)
             continue

@@ -11,7 +11,7 @@ WARNING = "WITHOUT profile guidance"
 
 def for_packaging(folder: Path) -> Checkout:
     checkout = Checkout(folder)
-    checkout.copy("scripts/package", "deploy/linux", "docs/install.md", "LICENSE", "README.md", "cluster.conf")
+    checkout.copy("scripts/package", "deploy/linux", "docs/reference/install.md", "LICENSE", "README.md", "cluster.conf")
     return checkout
 
 

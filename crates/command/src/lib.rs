@@ -2,7 +2,7 @@
 //!
 //! A row ([`spec::Command`]) says everything about a command that others need: arity, flags, where its keys are, its
 //! documentation, and the function with its permission (`Run::Read` sees `&Locked`, `Run::Write` `&mut Locked`).
-//! Arity check, routing, COMMAND, COMMAND DOCS, COMMAND GETKEYS and the table in docs/commands.md read the rows; so adding a
+//! Arity check, routing, COMMAND, COMMAND DOCS, COMMAND GETKEYS and the table in docs/reference/commands.md read the rows; so adding a
 //! command touches one place.
 //!
 //! A command's function is deterministic: its time and randomness come from `Locked`. It doesn't know of sessions,

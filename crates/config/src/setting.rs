@@ -508,7 +508,7 @@ impl Choice for Fsync {
         &[("everysec", Self::EverySecond), ("always", Self::Always), ("no", Self::Never)];
 }
 
-/// What an acknowledged write has outlasted by the time it is acknowledged (docs/durability.md).
+/// What an acknowledged write has outlasted by the time it is acknowledged (docs/reference/durability.md).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Durability {
     /// It is on a majority of the copies, written to their logs; the disks follow within a second.
@@ -525,7 +525,7 @@ impl Choice for Durability {
         &[("quorum", Self::Quorum), ("quorum-fsync", Self::QuorumFsync), ("memory", Self::Memory)];
 }
 
-/// Who must have a SET of an absent, evictable key before it is acknowledged (docs/durability.md).
+/// Who must have a SET of an absent, evictable key before it is acknowledged (docs/reference/durability.md).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum FillAck {
     /// A majority of the replicas, as for every write.

@@ -1,4 +1,4 @@
-//! The sizing rules of docs/memory.md: how many bytes of keys a machine bears, and how far an import may pass `maxmemory`.
+//! The sizing rules of docs/reference/memory.md: how many bytes of keys a machine bears, and how far an import may pass `maxmemory`.
 
 use std::sync::LazyLock;
 

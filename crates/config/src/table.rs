@@ -1,6 +1,6 @@
 //! The directives, one row each. From here come the parser of the file, the flags, the help, CONFIG GET and SET, and
 //! the test that `cluster.conf` explains them all. Adding a directive: a field in `setting.rs`, a row here, a
-//! paragraph in `cluster.conf`, and unless its [`Scope`] is `All`, its name in `docs/configuration.md`.
+//! paragraph in `cluster.conf`, and unless its [`Scope`] is `All`, its name in `docs/reference/configuration.md`.
 //!
 //! A name that redis.conf has means what it means there. Which struct a row points into says whether CONFIG SET may
 //! change it: the compiler keeps that promise.

@@ -64,5 +64,5 @@ pub use write::{batch, recovering, recovery, write_behind};
 
 /// The guide's examples are compiled.
 #[cfg(doctest)]
-#[doc = include_str!("../../../docs/near-cache.md")]
+#[doc = include_str!("../../../docs/reference/near-cache.md")]
 struct Guide;

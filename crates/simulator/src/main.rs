@@ -1,5 +1,5 @@
 //! Near caches in front of a real cluster, to be looked at while things break: `cargo run -p slotcast-simulator`, and open the
-//! address that it prints. docs/simulator.md is its guide.
+//! address that it prints. docs/reference/simulator.md is its guide.
 //!
 //! Ten applications ([`application`]) have four caches each, one of a kind: slotcast's near cache ([`resuming`]) and three
 //! others for comparison ([`tracking`], [`backplane`], [`expiring`]). They reach the cluster ([`nodes`]) over lines that can be

@@ -25,7 +25,7 @@ const SHRINKING: Duration = Duration::from_secs(20);
 /// Between two looks at it.
 const GLANCE: Duration = Duration::from_millis(100);
 
-/// What docs/durability.md says under "Disk usage": a log takes so many bytes,
+/// What docs/reference/durability.md says under "Disk usage": a log takes so many bytes,
 const LEAST_LOG: u64 = 64 << 20;
 /// or so many times the snapshots,
 const GROWTH: u64 = 2;

@@ -1,4 +1,4 @@
-# docs/kubernetes.md explains these values and how to change them on a running cluster.
+# docs/reference/kubernetes.md explains these values and how to change them on a running cluster.
 
 image:
   # Built from deploy/Dockerfile and pushed to a registry of yours; there is no public image.

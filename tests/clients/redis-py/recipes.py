@@ -1,5 +1,5 @@
 """usage: recipes.py    (CLUSTER_NODE=host:port)
-The recipes for client-side caching in docs/clients.md. Python's runs as it is printed. For Java's and Go's, a plain socket sends the
+The recipes for client-side caching in docs/reference/clients.md. Python's runs as it is printed. For Java's and Go's, a plain socket sends the
 commands that Jedis and rueidis send for a cached read."""
 
 import os
@@ -22,7 +22,7 @@ def gets():
 
 
 def python():
-    page = (Path(__file__).resolve().parents[3] / "docs/clients.md").read_text()
+    page = (Path(__file__).resolve().parents[3] / "docs/reference/clients.md").read_text()
     [recipe] = [block for block in re.findall(r"```python\n(.*?)```", page, re.DOTALL) if "CacheConfig" in block]
     plain.set(KEY, "Ada")
     names = {}

@@ -1,11 +1,11 @@
-"""The parts of docs/clients.md that come from here: the recipes, which are marked in the workers' sources, and the table."""
+"""The parts of docs/reference/clients.md that come from here: the recipes, which are marked in the workers' sources, and the table."""
 
 import re
 import textwrap
 from pathlib import Path
 
 HERE = Path(__file__).resolve().parent
-PAGE = HERE.parents[2] / "docs/clients.md"
+PAGE = HERE.parents[2] / "docs/reference/clients.md"
 SOURCES = ("java/src/**/*.*", "go/*.go", "node/*.mjs", "python/*.py")
 IN_SOURCE = re.compile(r"(?://|#) recipe: ([^\n]+)\n(.*?)[ \t]*(?://|#) end of recipe", re.DOTALL)
 IN_PAGE = re.compile(r"(<!-- recipe: ([^\n]+) -->\n```\w+\n)(.*?)(?=```)", re.DOTALL)

@@ -1,4 +1,4 @@
-//! The recipes of docs/security.md for a new password and a new cluster secret, while a client logs in and writes.
+//! The recipes of docs/reference/security.md for a new password and a new cluster secret, while a client logs in and writes.
 
 use std::io::{self, BufRead, BufReader, Write};
 use std::net::TcpStream;

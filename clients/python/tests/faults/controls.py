@@ -1,4 +1,4 @@
-"""Caches that each lack one rule, to show that the check can fail. The numbers are those of docs/invalidations.md."""
+"""Caches that each lack one rule, to show that the check can fail. The numbers are those of docs/reference/invalidations.md."""
 
 import math
 from collections.abc import Callable

@@ -3,7 +3,7 @@
 /// The first format version whose JSON commands have Redis's effects.
 pub const REDIS_SINCE: u16 = 7;
 
-/// The differences are listed in docs/upgrade.md.
+/// The differences are listed in docs/reference/upgrade.md.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Semantics {
     /// Frozen: old logs, and the replicas of a cluster that is being upgraded, depend on each result.

@@ -1,4 +1,4 @@
-//! Raft's entries and messages as bytes. These are released formats: see `docs/upgrade.md`.
+//! Raft's entries and messages as bytes. These are released formats: see `docs/reference/upgrade.md`.
 
 pub(crate) mod encoding;
 pub(crate) mod stored;

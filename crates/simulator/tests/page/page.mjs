@@ -1,6 +1,6 @@
 // usage: node page.mjs [PICTURE]     (SIMULATOR: the simulator's binary; CHROMIUM: the browser, default `chromium` on PATH)
 // The simulator's page in a browser: the grids fill, and when a cache's stream is cut its cells change and come back. With PICTURE
-// it also plays a scenario and writes what is to be seen in the middle of it, for docs/simulator.md.
+// it also plays a scenario and writes what is to be seen in the middle of it, for docs/reference/simulator.md.
 import assert from "node:assert/strict";
 import { execFileSync, spawn } from "node:child_process";
 import { once } from "node:events";

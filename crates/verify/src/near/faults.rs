@@ -145,7 +145,7 @@ impl Stage {
         self.cluster.nodes.iter().try_for_each(remove).map_err(|error| error.to_string())
     }
 
-    /// As docs/backup.md says: all nodes stop, and their directories are copied.
+    /// As docs/reference/backup.md says: all nodes stop, and their directories are copied.
     async fn back_up(&self) -> Result<(), String> {
         let _no_writes = self.watch.writers().write().await;
         self.cluster.nodes.iter().for_each(|node| node.signal(Signal::SIGTERM));

@@ -39,7 +39,7 @@ done
 
 if ((${#members[@]})); then
     echo "Refused: nodes=$nodes would remove ${members[*]}, which may hold the majority of a shard." >&2
-    echo "Have them leave first (CLUSTER FORGET; see 'Add and remove nodes' in docs/kubernetes.md), or keep nodes=$((last + 1))." >&2
+    echo "Have them leave first (CLUSTER FORGET; see 'Add and remove nodes' in docs/reference/kubernetes.md), or keep nodes=$((last + 1))." >&2
     echo "If this was a rollback, repeat it then, or roll back to the deployed revision: until either, Helm takes no upgrade." >&2
     exit 1
 fi
