@@ -18,6 +18,7 @@ class Block:
     line: int
     heading: str
     text: str
+    is_transcript: bool = False
 
 
 def shell_blocks(markdown: str) -> list[Block]:
@@ -34,12 +35,12 @@ def shell_blocks(markdown: str) -> list[Block]:
                     break
                 body.append(inner)
             if line.strip("` ") in SHELL_LANGUAGES:
-                blocks.append(Block(number, heading, "\n".join(body)))
+                blocks.append(Block(number, heading, "\n".join(body), line.strip("` ") == "console"))
     return blocks
 
 
 def refuse_unpastable(block: Block) -> None:
-    if re.search(r"^\$ ", block.text, re.MULTILINE):
+    if not block.is_transcript and re.search(r"^\$ ", block.text, re.MULTILINE):
         raise Failure(f"the block at line {block.line} has a `$ ` prompt, which cannot be pasted")
     for address in ADDRESS.findall(block.text):
         if not address.startswith("127."):

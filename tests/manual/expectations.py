@@ -1,15 +1,6 @@
 """The pages that are run, what their blocks must achieve, and the lines that are left out."""
 
-from typing import NamedTuple
-
-
-class Check(NamedTuple):
-    """`command` runs in the page's shell after the one block that contains `after`, and must succeed."""
-
-    after: str
-    claim: str
-    command: str
-
+from checks import Check, eventually, has_field, has_key, printed, prints
 
 # Every run prints these lines with their reasons.
 NOT_RUN = {
@@ -18,28 +9,6 @@ NOT_RUN = {
         "cargo install --locked --path .": "would install into the user's home; $SLOTCAST_BINARY stands in",
     },
 }
-
-
-def prints(command: str, expected: str) -> str:
-    return f'diff <(echo "{expected}") <({command})'
-
-
-def printed(pattern: str) -> str:
-    """The block's own output has a line that matches."""
-    return f'grep -qE -- "{pattern}" "$OUTPUT"'
-
-
-def has_key(node: str, key: str = "hello", value: str = "world") -> str:
-    return prints(f"redis-cli -c {node} get {key}", value)
-
-
-def has_field(node: str, field: str) -> str:
-    return f"redis-cli {node} cluster info | grep -w {field}"
-
-
-def eventually(command: str) -> str:
-    """For what a page describes as going on after its block; the block's time limit applies."""
-    return f"until {command}; do sleep 0.1; done"
 
 
 def slots_of(node_id: str) -> str:

@@ -4,7 +4,7 @@ It differs from a reader's shell in these ways only:
 
 - ports are replaced (ports.py), the default port 6379 included;
 - `slotcast` is $SLOTCAST_BINARY, and `scripts/cluster` runs it on the folder's own data/ instead of building;
-- redis-cli gets -e, so that an error reply fails the command.
+- redis-cli gets -e, so that an error reply fails the command; in a transcript it prints as on a terminal instead.
 """
 
 import os
@@ -44,7 +44,8 @@ def wrappers(folder: Path, binary: Path, ports: Ports) -> dict[str, str]:
         "bin/slotcast": f'case "$1" in status | backup | restore | follow | cluster) exec {server} "$@" ;; esac\n'
         f'case " $* " in *" --port "*) ;; *) set -- "$@" --port {default_port} ;; esac\n'
         f'exec {server} "$@"',
-        "bin/redis-cli": f'exec {cli} -e -p {default_port} "$@"',  # A later -p wins.
+        "bin/redis-cli": f'[ -z "$AT_TERMINAL" ] || exec {cli} --no-raw -p {default_port} "$@"\n'
+        f'exec {cli} -e -p {default_port} "$@"',  # A later -p wins.
         "scripts/cluster": f'exec {cluster} --data {data} --base-port {base_port} --binary "$(command -v slotcast)" "$@"',
     }
 
@@ -72,7 +73,7 @@ class Sandbox:
         except BrokenPipeError:
             raise Failure("the shell has ended") from None
 
-    def run(self, text: str, block_output: Path | None = None) -> Path:
+    def run(self, text: str, block_output: Path | None = None, expects_error: bool = False) -> Path:
         """Runs `text` and returns the file with its output. A check finds its block's output in the file $OUTPUT."""
         self.steps += 1
         script, output, done = (self.folder / f"steps/{self.steps}.{end}" for end in ("sh", "out", "done"))
@@ -90,7 +91,7 @@ class Sandbox:
             if time.monotonic() > deadline:
                 raise Failure(f"it did not end within {BLOCK_TIMEOUT_S} s: {tail(output)}")
             time.sleep(0.02)
-        if error := ERROR_REPLY.search(output.read_text(errors="replace")):
+        if not expects_error and (error := ERROR_REPLY.search(output.read_text(errors="replace"))):
             raise Failure(f"it printed an error reply: {error[0]}")
         return output
 
