@@ -4,6 +4,8 @@ import re
 from dataclasses import dataclass, replace
 from pathlib import Path
 
+from machines import NETWORK
+
 # A block without a language counts as shell, so that none escapes the test by omitting it.
 SHELL_LANGUAGES = {"", "sh", "bash", "shell", "console"}
 ADDRESS = re.compile(r"\b\d+\.\d+\.\d+\.\d+\b")
@@ -43,8 +45,8 @@ def refuse_unpastable(block: Block) -> None:
     if not block.is_transcript and re.search(r"^\$ ", block.text, re.MULTILINE):
         raise Failure(f"the block at line {block.line} has a `$ ` prompt, which cannot be pasted")
     for address in ADDRESS.findall(block.text):
-        if not address.startswith("127."):
-            raise Failure(f"the block at line {block.line} names {address}, which is not a loopback address")
+        if not address.startswith(("127.", NETWORK)):
+            raise Failure(f"the block at line {block.line} names {address}, which is neither loopback nor in machines.py")
 
 
 def read_blocks(page: Path, not_run: dict[str, str]) -> list[Block]:

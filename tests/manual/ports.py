@@ -11,8 +11,8 @@ from blocks import Failure
 BUS_OFFSET = 10000
 RELEASE_TIMEOUT_S = 30
 # Ports are replaced in groups of ten and keep their last digit, because scripts/cluster numbers its nodes consecutively
-# and expands `701{node}`. The pages use 70xx, 710x, 720x, 730x, 6379, 638x and 912x.
-PAGE_PORT = re.compile(r"\b(70\d|7[123]0|63[78]|912)(?=\d\b|\{node\})")
+# and expands `701{node}`. The pages use 70xx, 710x, 720x, 730x, 6379, 638x, 912x and 26379.
+PAGE_PORT = re.compile(r"\b(70\d|7[123]0|63[78]|912|2637)(?=\d\b|\{node\})")
 # 21000 to 21999: with their bus ports, these lie below the range that Linux takes outgoing ports from.
 _unused_groups = random.sample(range(2100, 2200), 100)
 _lock = threading.Lock()

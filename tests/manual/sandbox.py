@@ -3,6 +3,7 @@
 It differs from a reader's shell in these ways only:
 
 - ports are replaced (ports.py), the default port 6379 included;
+- the machines 10.0.0.N, sudo and systemctl are stand-ins (machines.py);
 - `slotcast` is $SLOTCAST_BINARY, and `scripts/cluster` runs it on the folder's own data/ instead of building;
 - redis-cli gets -e, so that an error reply fails the command; in a transcript it prints as on a terminal instead.
 """
@@ -16,6 +17,7 @@ import time
 from pathlib import Path
 
 from blocks import Failure
+from machines import localize
 from ports import Ports
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -53,18 +55,26 @@ def wrappers(folder: Path, binary: Path, ports: Ports) -> dict[str, str]:
 class Sandbox:
     def __init__(self, folder: Path, binary: Path, ports: Ports) -> None:
         self.folder, self.ports, self.steps = folder, ports, 0
-        for name in ("bin", "scripts", "steps", "tmp"):
+        for name in ("bin", "machines", "scripts", "steps", "tmp"):
             (folder / name).mkdir(parents=True)
         for name, script in wrappers(folder, binary, ports).items():
             (folder / name).write_text(f"#!/bin/sh\n{script}\n")
             (folder / name).chmod(0o755)
         shutil.copy(ROOT / "cluster.conf", folder)
+        (folder / "machines/slotcast").symlink_to(binary)
+        (folder / "machines/packaged.conf").write_text(self.rewrite((ROOT / "deploy/linux/slotcast.conf").read_text()))
         # Nothing else is inherited: a page must set every variable that it uses, and REDISCLI_AUTH or a proxy would interfere.
         environment = {"PATH": f"{folder}/bin:{os.environ['PATH']}", "HOME": str(folder), "TMPDIR": f"{folder}/tmp"}
         self.shell = subprocess.Popen(
             ["bash"], stdin=subprocess.PIPE, bufsize=0, cwd=folder, env=environment, start_new_session=True
         )
         self.send(PRELUDE)
+        self.send(f"source {shlex.quote(str(ROOT / 'tests/manual/machines.sh'))}")
+        self.send(self.rewrite("log_in 10.0.0.1"))
+
+    def rewrite(self, text: str) -> str:
+        """Replaces the ports, addresses and system folders in a page's text with the sandbox's."""
+        return localize(self.ports.rewrite(text), self.folder)
 
     def send(self, line: str) -> None:
         assert self.shell.stdin is not None
@@ -77,7 +87,7 @@ class Sandbox:
         """Runs `text` and returns the file with its output. A check finds its block's output in the file $OUTPUT."""
         self.steps += 1
         script, output, done = (self.folder / f"steps/{self.steps}.{end}" for end in ("sh", "out", "done"))
-        script.write_text(self.ports.rewrite(text) + "\n")
+        script.write_text(self.rewrite(text) + "\n")
         output.touch()
         if block_output:
             self.send(f"OUTPUT={shlex.quote(str(block_output))}")

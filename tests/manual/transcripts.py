@@ -46,7 +46,7 @@ def run_transcript(sandbox: Sandbox, transcript: str) -> Path:
     """Returns a file with the output of all its commands."""
     printed = ""
     for exchange in exchanges(transcript):
-        shown = sandbox.ports.rewrite("\n".join(exchange.replies))
+        shown = sandbox.rewrite("\n".join(exchange.replies))
         is_captured = re.search(r"[|>]|\$\(", exchange.command)
         script = exchange.command if is_captured else f"export AT_TERMINAL=yes\n{exchange.command}\nunset AT_TERMINAL"
         output = sandbox.run(script, expects_error="(error)" in shown)
