@@ -26,14 +26,13 @@ def leaders_in(network: str) -> str:
 
 
 README = [
-    Check("scripts/cluster up", "the key is stored", has_key("-p 7003")),
+    Check("kill 1", "the node is dead", "if redis-cli -p 7101 ping; then false; fi"),
+    Check("restart 1", "the key is stored", has_key("-p 7003")),
     Check("scripts/cluster up", "the remedy for several shards is named", printed("redis-cli -p 7101 CLUSTER ARRANGE SHARDS 1")),
     Check("arrange shards 1", "the standalone port accepts it", printed("^OK$")),
     Check("arrange shards 1", "the shards are merged", eventually(has_field("-p 7002", "cluster_shards:1"))),
     Check("arrange shards 1", "there are further databases", prints("redis-cli -p 7102 select 1", "OK")),
-    Check("kill 2", "the key is readable without node 2", printed("^world$")),
-    Check("kill 2", "clean removes the data", "test ! -e data"),
-    Check("slotcast --port 7000", "the single node takes the write", printed("^OK$")),
+    Check("cluster clean", "clean removes the data", "test ! -e data"),
 ]
 
 OPERATE = [
