@@ -1,4 +1,4 @@
-# Three nodes on one machine, which outlast the loss of a container but not of the machine. See docs/reference/install.md.
+# Three nodes on one machine, which outlast the loss of a container but not of the machine. See docs/deploy.md.
 #
 # The host reaches the standalone ports at 7101 to 7103, and the consoles at 9121 to 9123. Containers on this project's network
 # reach node1, node2 and node3: plain clients at port 6379, cluster clients at 7000.

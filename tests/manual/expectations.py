@@ -21,7 +21,7 @@ def slots_of(node_id: str) -> str:
 
 def leaders_in(network: str) -> str:
     """Succeeds if every node that leads slots has an address in `network`."""
-    leaders = "redis-cli -h 127.0.1.1 cluster nodes | awk '/master/ && NF > 8 { print $2 }'"
+    leaders = "redis-cli -h 127.0.1.1 -p 7000 cluster nodes | awk '/master/ && NF > 8 { print $2 }'"
     return prints(f"{leaders} | cut -d . -f 1-3 | sort -u", network)
 
 
@@ -83,14 +83,14 @@ OPERATE = [
 ]
 
 REGIONS = [
-    Check("--cluster-region us", "six nodes are members", has_field("-h 127.0.2.3", "cluster_known_nodes:6")),
+    Check("--cluster-region us", "six nodes are members", has_field("-h 127.0.2.3 -p 7000", "cluster_known_nodes:6")),
     Check("--cluster-region us", "eu leads", leaders_in("127.0.1")),
-    Check("--cluster-region us", "us has replicas", "redis-cli -h 127.0.2.3 cluster slots | grep -F 127.0.2."),
+    Check("--cluster-region us", "us has replicas", "redis-cli -h 127.0.2.3 -p 7000 cluster slots | grep -F 127.0.2."),
     Check("cluster promote us", "us leads", leaders_in("127.0.2")),
     Check("promote eu force", "the reply says what may be lost", printed("may be missing")),
     Check("promote eu force", "eu leads", leaders_in("127.0.1")),
-    Check("promote eu force", "the key has survived", has_key("-h 127.0.1.1")),
-    Check("promote eu force", "eu takes writes", prints("redis-cli -c -h 127.0.1.1 set hello again", "OK")),
+    Check("promote eu force", "the key has survived", has_key("-h 127.0.1.1 -p 7000")),
+    Check("promote eu force", "eu takes writes", prints("redis-cli -c -h 127.0.1.1 -p 7000 set hello again", "OK")),
 ]
 
 BACKUP = [

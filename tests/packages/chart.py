@@ -44,15 +44,16 @@ def objects(*flags: str, release: str = "cache") -> dict[tuple[str, str], dict]:
     return {(each["kind"], each["metadata"]["name"]): each for each in found if each}
 
 
-def flags_of_the_page() -> list[str]:
-    page = (ROOT / "docs/reference/kubernetes.md").read_text().replace("$IMAGE", "registry.example.com/slotcast")
-    return [shlex.split(value)[0] for value in re.findall(r"--set ('[^']*'|[^\s`]+)", page)]
+def flags_of_the_pages() -> list[str]:
+    text = block("deploy.md", "helm install") + "\n" + (ROOT / "docs/reference/kubernetes.md").read_text()
+    text = text.replace("$IMAGE", "registry.example.com/slotcast")
+    return [shlex.split(value)[0] for value in re.findall(r"--set ('[^']*'|[^\s`]+)", text)]
 
 
 def rendering(folder: Path) -> None:
     run("env", f"KUBECONFIG={os.devnull}", "helm", "lint", "--strict", CHART)
     files = []
-    for n, values in enumerate([*flags_of_the_page(), *VARIANTS]):
+    for n, values in enumerate([*flags_of_the_pages(), *VARIANTS]):
         files.append(folder / f"{n}.yaml")
         files[-1].write_text(run(*template("--set", values)))
     for kubernetes in KUBERNETES_VERSIONS:

@@ -150,5 +150,5 @@ def compose(network: Network) -> None:
     nodes = list(containers.values())
     Client(Machine(network), "secret", cluster_port=7000, standalone_port=6379).through_a_kill(nodes, restart)
     wait_until("all containers are healthy", lambda: all(node.is_healthy() for node in nodes))
-    output = paste(block("reference/install.md", "docker compose exec"), 'docker() { enter "${@:3}"; }', containers)
+    output = paste(block("deploy.md", "docker compose exec"), 'docker() { enter "${@:3}"; }', containers)
     expect(output.startswith("OK\n"), f"the page's write is taken: {output}")

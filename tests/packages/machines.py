@@ -11,6 +11,7 @@ from pathlib import Path
 from commands import SHOWN_CHARACTERS, attempt, expect, run
 
 PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin"
+SUDO = 'sudo() { if [ "$1" = -u ]; then setpriv --reuid="$2" --regid="$2" --clear-groups "${@:3}"; else "$@"; fi; }'
 BORROWED = ("usr", "etc", "var/lib/dpkg")
 EMPTY = ("dev", "proc", "root", "run", "tmp", "var/cache/apt/archives/partial", "var/lib/apt/lists/partial", "var/log/apt")
 
@@ -106,9 +107,12 @@ class Machine:
         become = ["setpriv", f"--reuid={uid}", f"--regid={gid}", "--clear-groups", "--no-new-privs"]
         return [*enter, *become, "env", "--ignore-environment", f"--chdir={folder}", *variables]
 
+    def bash(self, script: str, environment: dict[str, str] | None = None) -> list[str]:
+        """The command that runs a script as root, for whom `sudo` does nothing unless it names another user."""
+        return [*self.entry(environment=environment), "bash", "-euo", "pipefail", "-c", f"{SUDO}\n{script}"]
+
     def shell(self, script: str, environment: dict[str, str] | None = None) -> str:
-        """As root, for whom `sudo` is nothing."""
-        return run(*self.entry(environment=environment), "bash", "-euo", "pipefail", "-c", f'sudo() {{ "$@"; }}\n{script}')
+        return run(*self.bash(script, environment))
 
     def succeeds(self, *words: str) -> bool:
         return attempt(*self.entry(), *words).returncode == 0

@@ -1,4 +1,4 @@
-"""The Debian package and the tar file, installed and run by the blocks of docs/reference/install.md."""
+"""The Debian package and the tar file, installed and run by the blocks of docs/deploy.md and docs/reference/install.md."""
 
 import shlex
 import shutil
@@ -9,6 +9,8 @@ from commands import PATIENCE_S, ROOT, Failure, attempt, binary, block, expect, 
 from machines import Machine, Network
 from workload import Client
 
+MANUAL = "deploy.md"
+REFERENCE = "reference/install.md"
 PASSWORD = "0123456789abcdef"
 CONFIGURATION = "/etc/slotcast/slotcast.conf"
 PACKAGING_TIMEOUT_S = 900
@@ -46,10 +48,10 @@ def start_service(machine: Machine, prefix: str) -> None:
             raise Failure("the node has not told systemd that it is ready") from None
 
 
-def paste(machine: Machine, prefix: str, containing: str, environment: dict[str, str] | None = None) -> str:
-    """Runs a block of the page, and stands in for its `systemctl` lines."""
+def paste(machine: Machine, prefix: str, text: str, environment: dict[str, str] | None = None) -> str:
+    """Runs a block of a page, and stands in for its `systemctl` lines."""
     output, script = "", []
-    for line in block("reference/install.md", containing).splitlines():
+    for line in text.splitlines():
         if not line.startswith("sudo systemctl "):
             script.append(line)
             continue
@@ -74,14 +76,14 @@ def install_and_run(network: Network, package: Path, prefix: str, installation: 
     completion = first.shell(f"source {prefix}/share/bash-completion/completions/slotcast; complete -p slotcast")
     expect("slotcast" in completion, "bash completes the command")
     expect(first.path(f"{prefix}/share/doc/slotcast/docs/internals/README.md").is_file(), "the manual is there")
-    expect(paste(first, prefix, "enable --now") == "OK\n", "the single node takes a write")
+    expect(paste(first, prefix, block(REFERENCE, "enable --now")) == "OK\n", "the single node takes a write")
 
     environment = {"SEEDS": " ".join(f"{machine.address}:6379" for machine in machines), "REDISCLI_AUTH": PASSWORD}
     for machine in machines:
-        paste(machine, prefix, "sudo tee", environment | {"ADDRESS": machine.address})
-    client = Client(first, PASSWORD, cluster_port=6379, standalone_port=6380)
+        paste(machine, prefix, block(REFERENCE, "sudo tee"), environment | {"ADDRESS": machine.address})
+    client = Client(first, PASSWORD, cluster_port=7000, standalone_port=6379)
     client.await_health(machines)
-    expect("OK" in paste(first, prefix, "until curl", environment).split(), "the cluster takes a write")
+    expect("OK" in paste(first, prefix, block(REFERENCE, "until curl"), environment).split(), "the cluster takes a write")
 
     def restart(machine: Machine) -> Machine:
         start_service(machine, prefix)
@@ -99,7 +101,7 @@ def deb(network: Network) -> None:
     package = build("deb", network.folder)
     exceptions = ",".join(LINTIAN_EXCEPTIONS)
     run("lintian", "--allow-root", "--fail-on=error,warning", f"--suppress-tags={exceptions}", package, timeout=PACKAGING_TIMEOUT_S)
-    machine = install_and_run(network, package, "/usr", "apt install")[0]
+    machine = install_and_run(network, package, "/usr", block(REFERENCE, "apt install"))[0]
     machine.shell("dpkg --install slotcast_*.deb")  # Unlike apt, it does so even for the same version.
     expect(PASSWORD in machine.path(CONFIGURATION).read_text(), "an upgrade keeps the configuration")
     expect(not list(machine.path("/etc/systemd/system").glob("*/slotcast.service")), "the package enables nothing")
@@ -113,4 +115,29 @@ def tar(network: Network) -> None:
     refusals = {"unknown argument": ["rpm"], "needs a value": ["--binary"], "is not slotcast": ["--binary", "/bin/true", "tar"]}
     for reason, arguments in refusals.items():
         expect_refusal(attempt(ROOT / "scripts/package", *arguments), reason)
-    install_and_run(network, build("tar", network.folder), "/usr/local", "sudo tar")
+    installation = block(MANUAL, "sudo tar") + "\n" + block(REFERENCE, "sudo test -e")
+    install_and_run(network, build("tar", network.folder), "/usr/local", installation)
+
+
+def tls(network: Network) -> None:
+    """The manual's cluster, with the real owners of its files. The first node returns from its kill without systemd."""
+    package = build("tar", network.folder)
+    machines = [Machine(network) for _ in range(3)]
+    workstation = Machine(network)
+    workstation.shell("\n".join(block(MANUAL, text) for text in ("cluster-seeds", "keyCertSign", "NODES=", "subjectAltName")))
+    setup = workstation.path("/root/slotcast-setup")
+    for machine in machines:
+        shutil.copy(package, machine.path("/tmp"))
+        shutil.copytree(setup / machine.address, machine.path("/root/slotcast-node"))
+        for text in ("sudo tar", "--check-config", "systemctl restart"):
+            paste(machine, "/usr/local", block(MANUAL, text))
+        for file in (CONFIGURATION, "/etc/slotcast/tls/node.key"):
+            expect(machine.shell(f"stat -c '%a %U:%G' {file}") == "640 root:slotcast\n", f"only root and the node read {file}")
+
+    def restart(machine: Machine) -> Machine:
+        machine.spawn(machine.bash(block(MANUAL, "-o slotcast")))
+        return machine
+
+    password = workstation.shell(block(MANUAL, "export REDISCLI_AUTH") + "\nprintenv REDISCLI_AUTH").strip()
+    flags = ("--tls", "--cacert", "/etc/slotcast/tls/ca.crt")
+    Client(workstation, password, cluster_port=7000, standalone_port=6379, flags=flags).through_a_kill(machines, restart)

@@ -9,13 +9,14 @@ KEYS_A_ROUND = 30
 
 
 class Client:
-    def __init__(self, machine: Machine, password: str, cluster_port: int, standalone_port: int) -> None:
+    def __init__(self, machine: Machine, password: str, cluster_port: int, standalone_port: int, flags: tuple[str, ...] = ()) -> None:
         self.entry = machine.entry(environment={"REDISCLI_AUTH": password})
         self.cluster_port, self.standalone_port = cluster_port, standalone_port
+        self.flags = flags
         self.keys: list[str] = []
 
     def ask(self, node: Machine, port: int, *commands: str) -> list[str]:
-        done = attempt(*self.entry, "redis-cli", "-c", "-h", node.address, "-p", str(port), input="\n".join(commands) + "\n")
+        done = attempt(*self.entry, "redis-cli", *self.flags, "-c", "-h", node.address, "-p", str(port), input="\n".join(commands) + "\n")
         return [line for line in done.stdout.splitlines() if not line.startswith("-> Redirected")]
 
     def await_health(self, nodes: list[Machine]) -> None:
