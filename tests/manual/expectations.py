@@ -1,9 +1,11 @@
 """The pages that are run, what their blocks must achieve, and the lines that are left out."""
 
 from checks import Check, eventually, has_field, has_key, printed, prints
+from pages import concepts, deploy
 
 # Every run prints these lines with their reasons.
 NOT_RUN = {
+    "docs/deploy.md": deploy.NOT_RUN,
     "README.md": {
         "scripts/test": "would run this test again",
         "cargo install --locked --path .": "would install into the user's home; $SLOTCAST_BINARY stands in",
@@ -123,6 +125,8 @@ MOVE = [
 
 CHECKS = {
     "README.md": README,
+    "docs/concepts.md": concepts.CHECKS,
+    "docs/deploy.md": deploy.CHECKS,
     "docs/reference/clients.md": [
         Check("--replica-port", "replica ports are listed", printed(":7013@.*slave")),
         Check("--replica-port", "the value is read", printed("^Ada$")),
