@@ -1,7 +1,10 @@
 """The pages that are run, what their blocks must achieve, and the lines that are left out."""
 
 from checks import Check, eventually, has_field, has_key, printed, prints
-from pages import concepts, deploy
+from pages import concepts, deploy, memory, operate
+
+# What a page assumes to be running before its first block.
+SETUP = {"docs/memory.md": memory.SETUP, "docs/operate.md": operate.SETUP}
 
 # Every run prints these lines with their reasons.
 NOT_RUN = {
@@ -18,7 +21,7 @@ def slots_of(node_id: str) -> str:
     count = (
         '{ for (i = 9; i <= NF; i++) { n = split($i, ends, "-"); sum += ends[n] - ends[1] + 1 } } END { print sum + 0 }'
     )
-    return f"redis-cli -h $N cluster nodes | grep ^{node_id} | awk '{count}'"
+    return f"redis-cli -p 7001 cluster nodes | grep ^{node_id} | awk '{count}'"
 
 
 def leaders_in(network: str) -> str:
@@ -39,39 +42,20 @@ README = [
 
 OPERATE = [
     Check("slotcast cluster up", "the console is named", printed("console is at: *http://127.0.0.1:7301/")),
-    Check("settle() {", "the three machines form one cluster", has_field("-h $N", "cluster_known_nodes:3")),
-    Check("settle() {", "one password opens all nodes", "\n".join(has_key(f"-h 127.0.1.{n}") for n in (1, 2, 3))),
     Check("info replication", "health is good", printed("^good$")),
     Check("info replication", "two followers are listed", printed("^connected_slaves:2")),
-    Check(
-        "info replication",
-        "nodes have ids",
-        "OLD2=$(redis-cli -h 127.0.1.2 cluster myid) OLD3=$(redis-cli -h 127.0.1.3 cluster myid)",
-    ),
-    Check("wait $PID2\n", "node 2 is the same node", prints("redis-cli -h 127.0.1.2 cluster myid", "$OLD2")),
-    Check(
-        "rm -r node3",
-        "three nodes have other ids than the lost one",
-        prints("redis-cli -h 127.0.1.3 cluster nodes | grep -vc $OLD3", "3"),
-    ),
-    Check("rm -r node3", "no fourth node is left", has_field("-h 127.0.1.3", "cluster_known_nodes:3")),
-    Check(
-        "rm -r node3",
-        "the new node has the key",
-        prints("printf 'readonly\\nget hello\\n' | redis-cli -h 127.0.1.3 | tail -1", "world"),
-    ),
-    Check("--dir node4", "node 4 leads a quarter", prints(slots_of("$(redis-cli -h 127.0.1.4 cluster myid)"), "4096")),
-    Check("cluster forget", "the dry run lists the removal", printed("127.0.1.4:6379 leaves the cluster")),
-    Check("cluster forget", "three nodes are left", has_field("-h $N", "cluster_known_nodes:3")),
+    Check("--dir node4", "node 4 leads a quarter", prints(slots_of("$(redis-cli -p 7004 cluster myid)"), "4096")),
+    Check("cluster forget", "the dry run lists the removal", printed("127.0.0.1:7004 leaves the cluster")),
+    Check("cluster forget", "three nodes are left", has_field("-p 7001", "cluster_known_nodes:3")),
     Check("--cluster reshard", "B has gained slots", f"test $({slots_of('$B')}) -ge 5471"),
     Check("--cluster rebalance", "B has its third again", f"test $({slots_of('$B')}) -le 5462"),
     Check("migrateslots", "the migration succeeds", printed("^success$")),
-    Check("migrateslots", "the key has moved to B", prints("redis-cli -h 127.0.1.2 get hello", "world")),
+    Check("migrateslots", "the key has moved to B", prints("redis-cli -p 7002 get hello", "world")),
     Check(
         "arrange shards",
         "there are four shards",
         prints(
-            "curl -fsS -u default:$REDISCLI_AUTH $N:9121/metrics | awk '$1 == \"slotcast_shards\" { print $2 + 0 }'",
+            "curl -fsS 127.0.0.1:7301/metrics | awk '$1 == \"slotcast_shards\" { print $2 + 0 }'",
             "4",
         ),
     ),
@@ -80,8 +64,8 @@ OPERATE = [
         "A leads B's shards too",
         eventually(f"test $({slots_of('$A')}) -ge 8192 && test $({slots_of('$B')}) = 0"),
     ),
-    Check("cluster failover", "the key has survived the page", has_key("-h $N")),
-    Check("--cluster create", "the cluster takes writes", prints("redis-cli -c -p 7023 set hello world", "OK")),
+    Check("cluster failover", "the key has survived the page", has_key("-p 7001")),
+    Check("--cluster create", "the cluster takes writes", prints("redis-cli -c -p 7003 set hello world", "OK")),
 ]
 
 REGIONS = [
@@ -97,16 +81,14 @@ REGIONS = [
 
 BACKUP = [
     Check("slotcast backup 127.0.0.1", "there is a file per node", prints("ls $BACKUP/monday/*.rdb | wc -l", "3")),
-    Check("slotcast restore", "the user is restored", "redis-cli -p 7001 acl users | grep -x shop"),
     Check("--cluster backup", "there is a file per node", prints("ls $BACKUP/*.rdb | wc -l", "3")),
     Check("redis/appendonlydir", "the logged key is imported", has_key("-p 7001", "from-log", "3")),
-    Check("flushall", "the key is restored", has_key("-p 7001")),
     Check("tar czf", "the cluster takes a later write", prints("redis-cli -c -p 7001 set hello later", "OK")),
     Check("tar xzf", "the archived value is back", has_key("-p 7001")),
     Check("--load $BACKUP/redis/dump", "the file's key is imported", has_key("-p 7001", "from-file", "1")),
     Check("--cluster import", "the server's key is imported", has_key("-p 7001", "from-server", "2")),
-    Check("--cluster import", "the source keeps it", has_key("-p 7030", "from-server", "2")),
-    Check("mkdir $BACKUP/single", "the node starts with the file", has_key("-p 7031", "from-file", "1")),
+    Check("--cluster import", "the source keeps it", has_key("-p 6379", "from-server", "2")),
+    Check("mkdir $BACKUP/single", "the node starts with the file", has_key("-p 6379", "from-file", "1")),
     Check("single.rdb", "Redis reads the backup", "redis-check-rdb $BACKUP/single.rdb | grep -w '1 keys read'"),
 ]
 
@@ -140,14 +122,12 @@ CHECKS = {
         ),
         Check("config set", "the limit changes", printed(f"^{2 << 30}$")),
     ],
-    "docs/reference/monitoring.md": [
-        Check("/metrics", "the metrics show three nodes", printed("^slotcast_nodes 3")),
-        Check("/metrics", "the node is ready", printed("^ready$")),
-    ],
     "docs/reference/sentinel.md": [Check("get-master-addr-by-name", "the master takes the write", printed("^OK$"))],
     "docs/reference/upgrade.md": [Check("restart", "the version is shown", printed("^cluster_version:[0-9]"))],
     "docs/reference/backup.md": BACKUP,
     "docs/reference/move-from-redis.md": MOVE,
     "docs/reference/regions.md": REGIONS,
     "docs/reference/operate.md": OPERATE,
+    "docs/memory.md": memory.CHECKS,
+    "docs/operate.md": operate.CHECKS,
 }
