@@ -80,7 +80,7 @@ fn each_test_that_security_md_names_is_there() {
 
 #[test]
 fn no_documented_import_empties_its_source() {
-    for page in ["README.md", "docs/reference/backup.md"] {
+    for page in ["docs/move-from-redis.md", "docs/reference/backup.md"] {
         let text = std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(page)).expect(page);
         let imports = Vec::from_iter(text.lines().filter(|line| line.contains("--cluster-from")));
         assert!(

@@ -1,10 +1,10 @@
 """The pages that are run, what their blocks must achieve, and the lines that are left out."""
 
 from checks import Check, eventually, has_field, has_key, printed, prints
-from pages import concepts, deploy, memory, operate
+from pages import concepts, deploy, memory, move_from_redis, operate
 
 # What a page assumes to be running before its first block.
-SETUP = {"docs/memory.md": memory.SETUP, "docs/operate.md": operate.SETUP}
+SETUP = {"docs/memory.md": memory.SETUP, "docs/move-from-redis.md": move_from_redis.SETUP, "docs/operate.md": operate.SETUP}
 
 # Every run prints these lines with their reasons.
 NOT_RUN = {
@@ -92,19 +92,6 @@ BACKUP = [
     Check("single.rdb", "Redis reads the backup", "redis-check-rdb $BACKUP/single.rdb | grep -w '1 keys read'"),
 ]
 
-MOVE = [
-    Check("--check", "the check copies nothing", prints("redis-cli -p 7101 dbsize", "0")),
-    Check("& FOLLOW=", "a later write arrives", eventually(has_key("-p 7101", "visits", "2"))),
-    Check("& FOLLOW=", "the target refuses writes", "(redis-cli -p 7101 set a 1 2>&1 || true) | grep READONLY"),
-    Check("$SLOTCAST --verify", "the sides are equal", printed("^no difference")),
-    Check("to-write 99", "slotcast goes on counting", has_key("-p 7101", "visits", "3")),
-    Check("to-write 99", "the setting to put back is named", printed("CONFIG SET min-replicas-to-write 0")),
-    Check("to-write 99", "Redis keeps its keys", has_key("-p 7030", "visits", "2")),
-    Check("--by-scan --finish", "Redis has slotcast's write", has_key("-p 7030", "visits", "3")),
-    Check("--by-scan --finish", "Redis keeps the mark", prints("redis-cli -p 7030 exists slotcast:follow:mark", "1")),
-    Check("--by-scan --finish", "Redis has no other key", prints("redis-cli -p 7030 dbsize", "2")),
-]
-
 CHECKS = {
     "README.md": README,
     "docs/concepts.md": concepts.CHECKS,
@@ -125,7 +112,7 @@ CHECKS = {
     "docs/reference/sentinel.md": [Check("get-master-addr-by-name", "the master takes the write", printed("^OK$"))],
     "docs/reference/upgrade.md": [Check("restart", "the version is shown", printed("^cluster_version:[0-9]"))],
     "docs/reference/backup.md": BACKUP,
-    "docs/reference/move-from-redis.md": MOVE,
+    "docs/move-from-redis.md": move_from_redis.CHECKS,
     "docs/reference/regions.md": REGIONS,
     "docs/reference/operate.md": OPERATE,
     "docs/memory.md": memory.CHECKS,
