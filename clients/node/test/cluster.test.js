@@ -1,12 +1,16 @@
 // Against real nodes: three of them, and a single one.
 import assert from "node:assert/strict";
+import { execFile } from "node:child_process";
+import { readFileSync } from "node:fs";
 import { after, afterEach, before, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
+import { promisify, stripVTControlCharacters } from "node:util";
 import calculateSlot from "cluster-key-slot";
 import { Redis } from "ioredis";
 import { NearCache } from "../src/cache.js";
 import { eventually, startCluster, startNode } from "./cluster.js";
 import { connect } from "./connect.js";
+import { PATIENT } from "./setup.js";
 
 let cluster;
 const open = [];
@@ -34,6 +38,17 @@ after(async () => {
     client.disconnect();
   }
   await cluster.stop();
+});
+
+test("the manual's example prints what the manual shows", async () => {
+  const page = readFileSync(new URL("../../../docs/near-cache.md", import.meta.url), "utf8");
+  const block = (language) => page.split("```" + language + "\n")[1].split("```")[0];
+  assert.match(block("js"), /host: "127.0.0.1", port: 7001/);
+  const program = block("js").replace("7001", cluster.port).replace("decodeLoaded: true", `$&, ...${JSON.stringify(PATIENT)}`);
+  // Within its own folder, the package can be imported by its name.
+  const cwd = new URL("..", import.meta.url);
+  const { stdout } = await promisify(execFile)(process.execPath, ["--input-type=module", "--eval", program], { cwd });
+  assert.equal(stripVTControlCharacters(stdout), block("text"));
 });
 
 test("a write waits for its quorum where a plain SET is an early fill", async (t) => {

@@ -66,3 +66,8 @@ pub use write::{batch, recovering, recovery, write_behind};
 #[cfg(doctest)]
 #[doc = include_str!("../../../docs/reference/near-cache.md")]
 struct Guide;
+
+/// The manual's example is compiled.
+#[cfg(doctest)]
+#[doc = include_str!("../../../docs/near-cache.md")]
+struct Manual;

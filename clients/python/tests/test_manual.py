@@ -1,0 +1,39 @@
+"""The examples of docs/near-cache.md run as they are printed, apart from their ports."""
+
+import re
+import subprocess
+import sys
+import unittest
+from pathlib import Path
+
+from fixtures import shared_cluster
+
+PAGE = Path(__file__).resolve().parents[3] / "docs/near-cache.md"
+USE_OF_DJANGO = """
+from django.conf import settings
+from django.core.cache import cache
+
+settings.configure(CACHES=CACHES)
+cache.set("manual", "stored")
+print(cache.get("manual"))
+"""
+
+
+def block(heading, language):
+    section = PAGE.read_text().split(f"\n## {heading}\n")[1]
+    return section.split(f"```{language}\n")[1].split("```")[0]
+
+
+class Manual(unittest.TestCase):
+    def output_of(self, example):
+        program, ports = re.subn(r"\b710(\d)\b", lambda port: str(shared_cluster().standalone_port(int(port[1]))), example)
+        self.assertEqual(ports, 3)
+        done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=False)
+        self.assertEqual(done.returncode, 0, done.stderr)
+        return done.stdout
+
+    def test_the_python_example_prints_what_the_page_shows(self):
+        self.assertEqual(self.output_of(block("Python", "python")), block("Python", "text"))
+
+    def test_the_django_settings_give_a_working_cache(self):
+        self.assertEqual(self.output_of(block("Django", "python") + USE_OF_DJANGO), "stored\n")
