@@ -27,6 +27,7 @@ CHECKS = [
     Check("cli() {", "nodes have ids", f"OLD2=$({id_of('10.0.0.2')}) OLD3=$({id_of('10.0.0.3')})"),
     Check("await_good() {", "the node gets ready", eventually("curl -fs http://$NODE:9121/ready")),
     Check("/metrics", "all nodes know the user", eventually("curl -fs -u monitor:monitor-password 10.0.0.3:9121/")),
+    Check("--check-config", "the file is accepted", printed("the configuration is good")),
     Check("await_good 10.0.0.2", "node 2 is the same node", prints(id_of("10.0.0.2"), "$OLD2")),
     Check("await_good 10.0.0.2", "node 3 dies", f"{AWAIT_HEALTH}\nlog_in 10.0.0.3\nend_service KILL"),
     Check(
