@@ -4,10 +4,10 @@ import re
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from machines import NETWORK
-
 # A block without a language counts as shell, so that none escapes the test by omitting it.
 SHELL_LANGUAGES = {"", "sh", "bash", "shell", "console"}
+# The production machines of the pages, for which machines.py has stand-ins.
+NETWORK = "10.0.0."
 ADDRESS = re.compile(r"\b\d+\.\d+\.\d+\.\d+\b")
 
 

@@ -8,7 +8,8 @@ stay. machines.sh has the stand-ins for sudo and systemctl.
 import re
 from pathlib import Path
 
-NETWORK = "10.0.0."
+from blocks import NETWORK
+
 LOOPBACK_NETWORK = "127.0.10."
 LOGIN = re.compile(r"^# On (10\.0\.0\.\d+).*", re.MULTILINE)
 SYSTEM_FOLDER = re.compile(r"/(etc|var/lib)/slotcast\b")

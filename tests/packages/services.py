@@ -78,7 +78,7 @@ def install_and_run(network: Network, package: Path, prefix: str, installation: 
     expect(first.path(f"{prefix}/share/doc/slotcast/docs/internals/README.md").is_file(), "the manual is there")
     expect(paste(first, prefix, block(REFERENCE, "enable --now")) == "OK\n", "the single node takes a write")
 
-    environment = {"SEEDS": " ".join(f"{machine.address}:6379" for machine in machines), "REDISCLI_AUTH": PASSWORD}
+    environment = {"SEEDS": " ".join(f"{machine.address}:7000" for machine in machines), "REDISCLI_AUTH": PASSWORD}
     for machine in machines:
         paste(machine, prefix, block(REFERENCE, "sudo tee"), environment | {"ADDRESS": machine.address})
     client = Client(first, PASSWORD, cluster_port=7000, standalone_port=6379)
