@@ -16,7 +16,9 @@ def make(folder):
     folder.mkdir(parents=True, exist_ok=True)
     (folder / "names").write_text(NAMES)
     key = ["-newkey", "rsa:2048", "-nodes", "-keyout"]
-    openssl(folder, "req", "-x509", *key, "ca.key", "-subj", "/CN=test CA", "-days", 2, "-out", "ca.crt")
+    # Python 3.13 refuses a CA that states no key usage.
+    usage = ["-addext", "keyUsage=critical,keyCertSign"]
+    openssl(folder, "req", "-x509", *key, "ca.key", "-subj", "/CN=test CA", *usage, "-days", 2, "-out", "ca.crt")
     openssl(folder, "req", *key, "node.key", "-subj", "/CN=slotcast", "-out", "node.csr")
     openssl(folder, "x509", "-req", "-in", "node.csr", "-CA", "ca.crt", "-CAkey", "ca.key", "-CAcreateserial", "-days", 2,
             "-extfile", "names", "-out", "node.crt")

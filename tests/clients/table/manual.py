@@ -1,4 +1,4 @@
-"""The parts of docs/reference/clients.md that come from here: the recipes, which are marked in the workers' sources, and the table."""
+"""The parts of docs/reference that come from here: the recipes, which are marked in the workers' sources, and the table."""
 
 import re
 import textwrap
@@ -6,6 +6,7 @@ from pathlib import Path
 
 HERE = Path(__file__).resolve().parent
 PAGE = HERE.parents[2] / "docs/reference/clients.md"
+FIGURES = PAGE.with_name("performance.md")
 SOURCES = ("java/src/**/*.*", "go/*.go", "node/*.mjs", "python/*.py")
 IN_SOURCE = re.compile(r"(?://|#) recipe: ([^\n]+)\n(.*?)[ \t]*(?://|#) end of recipe", re.DOTALL)
 IN_PAGE = re.compile(r"(<!-- recipe: ([^\n]+) -->\n```\w+\n)(.*?)(?=```)", re.DOTALL)
@@ -25,4 +26,6 @@ def update(table):
     """Without a table, only the recipes."""
     recipes = tested_recipes()
     page = IN_PAGE.sub(lambda found: found[1] + recipes[found[2]], PAGE.read_text())
-    PAGE.write_text(TABLE.sub(table, page) if table else page)
+    PAGE.write_text(page)
+    if table:
+        FIGURES.write_text(TABLE.sub(table, FIGURES.read_text()))

@@ -1,0 +1,1 @@
+../../clients/table/go/go.mod
