@@ -15,7 +15,7 @@ use std::process::ExitCode;
 use slotcast::log;
 use slotcast_config::Config;
 use slotcast_config::flags::{self, Invocation};
-use slotcast_tools::cli;
+use slotcast_tools::cli::{self, help};
 use slotcast_tools::client::target::{Credentials, Target};
 use slotcast_tools::import::Import;
 use slotcast_tools::import::source::Source;
@@ -36,11 +36,12 @@ fn main() -> ExitCode {
             Err(error) => ended(Err(error)),
         },
         Ok(Invocation::Checked(config)) => check(&config),
-        Ok(Invocation::Print(text)) if text.contains("Usage:") => print(&(text + &cli::summary())),
+        Ok(Invocation::ShortHelp) => print(&help::first_screen()),
+        Ok(Invocation::FullHelp) => print(&help::full()),
         Ok(Invocation::Print(text)) => print(&text),
         Err(error) => {
-            eprintln!("slotcast: {error}");
-            ExitCode::FAILURE
+            let misspelt = arguments.get(1).and_then(|word| help::unknown_command(word));
+            ended(Err(misspelt.unwrap_or_else(|| error.to_string())))
         }
     }
 }

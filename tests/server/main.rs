@@ -22,6 +22,7 @@ mod full_cache;
 mod full_cache_cases;
 #[path = "../cluster/full_cache_client.rs"]
 mod full_cache_client;
+mod help;
 #[path = "../cluster/import_cases.rs"]
 mod import_cases;
 mod import_command;

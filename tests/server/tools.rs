@@ -265,7 +265,7 @@ fn completions_know_commands_and_directives() {
 #[test]
 fn a_configuration_file_may_have_the_name_of_a_command() {
     let dir = folder("named");
-    for name in ["cluster", "status", "backup"] {
+    for name in ["cluster", "status", "backup", "help"] {
         fs::write(format!("{dir}/{name}"), "port 7000\n").unwrap();
         let (code, said) = run_with(|command| command.current_dir(&dir), &[name, "--check-config"]);
         assert_eq!((code, said.as_str()), (Some(0), "the configuration is good\n"));

@@ -5,6 +5,7 @@ use crate::source::Source;
 use crate::syntax::{self, Line, Origin};
 use crate::table::{self, DIRECTIVES, Directive};
 use crate::{Config, ConfigError, unused};
+use clap::error::ErrorKind;
 use clap::{Arg, ArgAction, Command};
 use std::ffi::OsString;
 use std::io::Read;
@@ -33,7 +34,11 @@ pub enum Invocation {
     Salvage(PathBuf),
     /// The directives are good; check what they say of users and commands, and end (`--check-config`).
     Checked(Box<Config>),
-    /// Print this and end (`--help`, `--version`).
+    /// Print the help's first screen and end (`-h`).
+    ShortHelp,
+    /// Print the whole help and end (`--help`).
+    FullHelp,
+    /// Print this and end (`--version`).
     Print(String),
 }
 
@@ -43,8 +48,12 @@ pub fn parse<A: Into<OsString> + Clone>(
     stdin: &mut dyn Read,
 ) -> Result<Invocation, ConfigError> {
     let (arguments, flags) = split_off_directives(arguments.into_iter().map(Into::into).collect())?;
-    let matches = match command().try_get_matches_from(arguments) {
+    let matches = match command().try_get_matches_from(&arguments) {
         Ok(matches) => matches,
+        Err(error) if error.kind() == ErrorKind::DisplayHelp => {
+            let is_full = arguments.iter().any(|argument| argument == "--help");
+            return Ok(if is_full { Invocation::FullHelp } else { Invocation::ShortHelp });
+        }
         Err(error) if !error.use_stderr() => return Ok(Invocation::Print(error.to_string())),
         Err(error) => {
             let text = error.to_string();
@@ -94,8 +103,6 @@ const STRICT: &str = "strict";
 pub fn command() -> Command {
     let command = Command::new("slotcast")
         .version(env!("CARGO_PKG_VERSION"))
-        .about("A cache cluster that speaks the Redis protocol.")
-        .after_help("Flags win over the file. cluster.conf explains every directive. Redis's and Valkey's other directives are flags too.")
         .arg(Arg::new(FILE).help("Configuration in the syntax of redis.conf; - reads standard input"))
         .arg(
             Arg::new(CHECK)
@@ -103,25 +110,27 @@ pub fn command() -> Command {
                 .action(ArgAction::SetTrue)
                 .help("Read and check the configuration, start nothing"),
         );
+    command.args(file_options()).args(DIRECTIVES.iter().map(flag))
+}
+
+/// The options that load or salvage files of keys.
+pub fn file_options() -> [Arg; 5] {
     let file = Arg::new(LOAD).long(LOAD).value_name("PATH").value_parser(clap::value_parser!(PathBuf));
     let to = Arg::new(TO).long(TO).value_name("URL").requires(LOAD);
     let replace = Arg::new(REPLACE).long(REPLACE).action(ArgAction::SetTrue).requires(TO);
     let strict = Arg::new(STRICT).long(STRICT).action(ArgAction::SetTrue).requires(TO);
     let salvage =
         Arg::new(SALVAGE).long(SALVAGE).value_name("FOLDER").value_parser(clap::value_parser!(PathBuf));
-    let command = command
-        .arg(
-            salvage
-                .help("Start nothing, write what is intact of a cluster node's files to FOLDER/salvaged.rdb"),
-        )
-        .arg(file.help("Begin with the keys of an RDB file, an append-only file or an appendonlydir, if there are none yet"))
-        .arg(to.help(
+    [
+        file.help("Begin with the keys of an RDB file, an append-only file or an appendonlydir, if there are none yet"),
+        to.help(
             "With --load: start nothing, bring the keys into the cluster or the server at HOST:PORT or \
              redis[s]://[[USER]:PASSWORD@]HOST[:PORT][/DATABASE]; --user, REDISCLI_AUTH and --tls-*-file apply",
-        ))
-        .arg(replace.help("With --to: give keys that are there already the file's values"))
-        .arg(strict.help("With --to: fail if the target has not kept every key, as when it evicts"));
-    command.args(DIRECTIVES.iter().map(flag))
+        ),
+        replace.help("With --to: give keys that are there already the file's values"),
+        strict.help("With --to: fail if the target has not kept every key, as when it evicts"),
+        salvage.help("Start nothing, write what is intact of a cluster node's files to FOLDER/salvaged.rdb"),
+    ]
 }
 
 fn flag(row: &'static Directive) -> Arg {
@@ -132,7 +141,7 @@ fn flag(row: &'static Directive) -> Arg {
 
 /// Takes each use of a directive's flag out of the arguments, as a line of a file, in their order.
 ///
-/// clap knows these flags for the help and for its suggestions, but cannot read them as redis-server does: in either case, with
+/// clap knows these flags for completions and for its suggestions, but cannot read them as redis-server does: in either case, with
 /// values that begin with a dash (`--user a -@all`), or with the value in the same argument (`"--port 7001"`).
 fn split_off_directives(arguments: Vec<OsString>) -> Result<(Vec<OsString>, Vec<Line>), ConfigError> {
     let (mut arguments, mut lines) = (arguments.into_iter().peekable(), Vec::new());
@@ -311,10 +320,8 @@ mod tests {
     fn asks_that_start_nothing() {
         assert!(matches!(run(&["--check-config"], ""), Ok(Invocation::Checked(_))));
         assert!(run(&["--check-config", "--port", "x"], "").is_err());
-        let Ok(Invocation::Print(help)) = run(&["--help"], "") else { panic!("no help") };
-        for row in DIRECTIVES {
-            assert!(help.contains(&format!("--{} ", row.name)), "{}", row.name);
-        }
+        assert!(matches!(run(&["-h"], ""), Ok(Invocation::ShortHelp)));
+        assert!(matches!(run(&["--help"], ""), Ok(Invocation::FullHelp)));
         let Ok(Invocation::Print(version)) = run(&["--version"], "") else { panic!("no version") };
         assert_eq!(version.trim(), format!("slotcast {}", env!("CARGO_PKG_VERSION")));
     }

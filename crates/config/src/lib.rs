@@ -13,6 +13,7 @@
 //!
 //! A part of the slotcast server, without a stable API.
 
+pub mod catalog;
 mod checks;
 pub mod encoding;
 mod field;

@@ -1,6 +1,6 @@
 //! The directives, one row each. From here come the parser of the file, the flags, the help, CONFIG GET and SET, and
-//! the test that `cluster.conf` explains them all. Adding a directive: a field in `setting.rs`, a row here, a
-//! paragraph in `cluster.conf`, and unless its [`Scope`] is `All`, its name in `docs/reference/configuration.md`.
+//! the test that `cluster.conf` explains them all. Adding a directive: a field in `setting.rs`, a row here among those
+//! of its topic, and a paragraph in `cluster.conf`. `UPDATE_GOLDEN=1 cargo test --test readme` then adds it to the reference.
 //!
 //! A name that redis.conf has means what it means there. Which struct a row points into says whether CONFIG SET may
 //! change it: the compiler keeps that promise.
@@ -28,7 +28,7 @@ pub struct Directive {
     pub scope: Scope,
     /// As it would stand in the file.
     pub default: &'static str,
-    /// A paragraph for `--help`.
+    /// A paragraph for `--help` and the reference. It stands alone, because `slotcast help NAME` prints no other.
     pub doc: &'static str,
     /// Kind, range and place of the value.
     pub value: Value,
@@ -94,58 +94,60 @@ pub static DIRECTIVES: &[Directive] = &[
         "Addresses or host names to listen on, for clients and for the other nodes. * is every IPv4 address, ::* every IPv6 one; \
          an address with - in front is skipped if the machine does not have it."),
     startup("port", Node, "6379", Field::Port(|s| &mut s.port),
-        "The port clients connect to. 0: none if there is a tls-port; else one the system picks (single-node mode only)."),
+        "The port for clients; in a cluster, for cluster clients and slotcast's own commands. 0: none if there is a tls-port or \
+         a unixsocket; otherwise a single node lets the system pick one."),
     startup("replica-port", Node, "0", Field::Port(|s| &mut s.replica_port),
-        "A further port of a cluster's node, where clients that read from replicas see it as one: it answers reads of all shards it \
-         has copies of, and redirects everything else. 0: none, and only a node that leads nothing is listed as a replica."),
+        "A port at which a cluster node appears as a replica. It answers reads of all shards that it holds, and redirects \
+         everything else. 0: none, and only a node that leads nothing is listed as a replica."),
     startup("standalone-port", Node, "0", Field::Port(|s| &mut s.standalone_port),
-        "A further port of a cluster's node, for clients that know no clusters: there every node looks like one standalone Redis, \
-         and never redirects. 0: none."),
+        "A cluster node's port for plain clients. There every node looks like one standalone Redis, and never redirects. 0: \
+         none."),
     startup("sentinel-port", Node, "0", Field::Port(|s| &mut s.sentinel_port),
-        "A further port of a cluster's node, where it answers as a Redis Sentinel and names a standalone-port as the master. 0: none."),
+        "A cluster node's port for Sentinel clients. It answers as a Redis Sentinel, and names a standalone-port as the master. \
+         0: none."),
     startup("sentinel-name", Agreed, "mymaster", Field::Text(|s| &mut s.sentinel_name),
         "The name under which Sentinel clients ask for the master. The same on all nodes."),
     startup("sentinel-password", All, "\"\"", Field::Secrets(|s| &mut s.sentinel_password),
         "The password of sentinel-port, and while it is being changed the one before. Empty: none, whatever requirepass says."),
     startup("metrics-port", Node, "0", Field::Port(|s| &mut s.metrics_port),
-        "The port where Prometheus finds this node's figures: http://HOST:PORT/metrics, at the addresses of bind. 0: none. It \
-         logs in (HTTP's Basic) as a user that may use INFO, unless the default user may and has no password."),
+        "The HTTP port for /metrics, the probes and the console, at the addresses of bind. 0: none. Prometheus logs in (HTTP \
+         Basic) as a user that may run INFO, unless the default user may and has no password."),
     startup("tcp-backlog", Node, "511", Field::Number(|s| &mut s.tcp_backlog, 1, 65_535),
         "Connections the kernel keeps waiting to be accepted (it caps this at net.core.somaxconn)."),
     startup("unixsocket", Node, "\"\"", Field::Text(|s| &mut s.unixsocket),
         "A Unix socket where clients are served as at port; with port 0, instead of it. Empty: none."),
     startup("unixsocketperm", Node, "0", Field::Mode(|s| &mut s.unixsocketperm),
-        "Its permissions: who may write to it may connect. 0: as the umask leaves them."),
+        "The permissions of unixsocket. A client needs write permission to connect. 0: as the umask leaves them."),
     startup("unixsocketgroup", Node, "\"\"", Field::Text(|s| &mut s.unixsocketgroup),
-        "The group that it belongs to, by name or number. Empty: that of the process."),
+        "The group that owns unixsocket, by name or number. Empty: the group of the process."),
     startup("protected-mode", All, "yes", Field::YesNo(|s| &mut s.protected_mode),
         "yes: refuse to start when bind reaches beyond this machine and the default user needs no password."),
     live("requirepass", All, "\"\"", Field::Text(|s| &mut s.requirepass),
         "The default user's password, which clients must give with AUTH or HELLO. Empty: none."),
     startup("user", All, "\"\"", Field::Users(|s| &mut s.users),
-        "A user: its name and rules, as ACL SETUSER takes them. May be given once a user. In a cluster it holds until ACL \
-         SETUSER or DELUSER says otherwise."),
+        "A user's name and rules, as ACL SETUSER takes them. Repeat it for each user. In a cluster, ACL SETUSER and ACL DELUSER \
+         override it."),
     startup("aclfile", Node, "\"\"", Field::Text(|s| &mut s.aclfile),
         "A file of users, in place of user lines, for ACL LOAD and ACL SAVE."),
     startup("rename-command", All, "\"\"", Field::Renames(|s| &mut s.renames),
-        "A command, and the only name under which clients and scripts find it; with nothing in quotes, none. May be given once \
-         a command. The same on all nodes."),
+        "Gives a command a new name for clients and scripts. An empty name disables the command. Repeat it for each command, \
+         and give all nodes the same lines."),
     live("acl-pubsub-default", Agreed, "resetchannels", Field::PubsubDefault(|s| &mut s.acl_pubsub_default),
         "Which channels a new user may use to begin with: allchannels or resetchannels (none)."),
     live("acllog-max-len", All, "128", Field::Count(|s| &mut s.acllog_max_len, 0, 1 << 20),
         "Entries of ACL LOG, which shows what was denied lately."),
     live("maxclients", All, "10000", Field::Count(|s| &mut s.maxclients, 1, u32::MAX as usize),
-        "Connections served at once; one more is told so and closed."),
+        "The most connections that the node serves at once. Further ones get an error and are closed."),
     live("timeout", Agreed, "0", Field::Seconds(|s| &mut s.timeout, 0, INT_MAX),
         "Seconds after which an idle client is closed. 0: never."),
     live("tcp-keepalive", All, "300", Field::Seconds(|s| &mut s.tcp_keepalive, 0, INT_MAX),
         "Seconds between TCP keep-alive probes to a silent client. 0: none."),
     startup("io-threads", Node, "0", Field::Count(|s| &mut s.io_threads, 0, 128),
-        "Threads that serve clients and replicate at once, at most; a node uses as many as its load needs. 0: one a core."),
+        "The most threads that serve clients and replicate at once. A node uses as many as its load needs. 0: one per core."),
     live("io-threads-always-active", All, "no", Field::YesNo(|s| &mut s.io_threads_always_active),
         "Use all of io-threads, whatever the load. A request then takes more processor time."),
     startup("disable-thp", Node, "yes", Field::YesNo(|s| &mut s.disable_thp),
-        "Do without the system's huge pages: with them a node whose values change keeps a tenth more memory than they need."),
+        "yes: do not use transparent huge pages. With them, a node whose values change keeps a tenth more memory than it needs."),
 
     startup("enable-debug-command", Agreed, "no", Field::DebugAccess(|s| &mut s.enable_debug_command),
         "Who may use DEBUG, which clients' tests need: no, local (connections from this machine) or yes."),
@@ -161,17 +163,17 @@ pub static DIRECTIVES: &[Directive] = &[
         "The same as sentinel-port for clients with TLS. 0: none."),
     // The paths are for all nodes, each with its own file there: a rotation that reached one node would let the others' expire.
     live("tls-cert-file", All, "\"\"", Field::Text(|s| &mut s.tls.cert_file),
-        "This node's certificate in PEM, with those between it and its CA behind it. A new file is noticed, and used by new \
-         connections."),
+        "This node's certificate in PEM, followed by any intermediate certificates. The node notices a new file, and uses it \
+         for new connections."),
     live("tls-key-file", All, "\"\"", Field::Text(|s| &mut s.tls.key_file),
-        "The private key that belongs to it, in PEM and without a passphrase."),
+        "The private key of tls-cert-file, in PEM and without a passphrase."),
     live("tls-ca-cert-file", All, "\"\"", Field::Text(|s| &mut s.tls.ca_cert_file),
         "The certificates of the CAs that clients' and other nodes' certificates have to be signed by, in PEM."),
     live("tls-ca-cert-dir", All, "\"\"", Field::Text(|s| &mut s.tls.ca_cert_dir),
-        "A directory of such files: all in it are read."),
+        "A directory of files like tls-ca-cert-file. The node reads all of them."),
     live("tls-auth-clients", Agreed, "yes", Field::ClientAuth(|s| &mut s.tls.auth_clients),
-        "yes: a client has to show a certificate of one of these CAs. optional: if it shows one it has to be such. no: it is \
-         asked for none."),
+        "yes: a client must show a certificate from a trusted CA. optional: a certificate is checked if the client shows one. \
+         no: clients are not asked for one."),
     live("tls-protocols", Agreed, "\"\"", Field::Text(|s| &mut s.tls.protocols),
         "The versions of TLS that may be used, of TLSv1.2 and TLSv1.3. Older ones never are. Empty: both."),
     live("tls-ciphers", Agreed, "\"\"", Field::Text(|s| &mut s.tls.ciphers),
@@ -179,9 +181,9 @@ pub static DIRECTIVES: &[Directive] = &[
     live("tls-ciphersuites", Agreed, "\"\"", Field::Text(|s| &mut s.tls.ciphersuites),
         "The cipher suites that TLS 1.3 may use, with colons between them. Empty: all."),
     live("tls-prefer-server-ciphers", All, "no", Field::YesNo(|s| &mut s.tls.prefer_server_ciphers),
-        "yes: the order of these lists decides which cipher is used. no: the client's does."),
+        "yes: the order in tls-ciphers and tls-ciphersuites decides which cipher is used. no: the client's order does."),
     startup("tls-cluster", All, "no", Field::YesNo(|s| &mut s.tls_cluster),
-        "yes: nodes speak TLS with each other, and each has to show a certificate of one of these CAs. The same on all nodes."),
+        "yes: nodes speak TLS with each other, and each must show a certificate from a trusted CA. The same on all nodes."),
     startup("tls-replication", All, "no", Field::YesNo(|s| &mut s.tls_replication),
         "yes: the same as tls-cluster yes, since copies are kept over the same connections. no does not turn that off."),
 
@@ -197,13 +199,13 @@ pub static DIRECTIVES: &[Directive] = &[
     Directive { name: "include", scope: Node, default: "\"\"", value: Value::Include,
         doc: "A file of settings that is read in the place of this one; with * or ?, all that match, in the order of their names." },
     startup("dir", Node, "data", Field::Text(|s| &mut s.dir),
-        "The directory of what the node must remember: its identity, logs and snapshots in a cluster, dump.rdb of a single \
-         node. It is created. Two nodes never share one."),
+        "The data directory, which the node creates. A cluster node keeps its identity, logs and snapshots there, and a single \
+         node its dump.rdb. Two nodes never share one."),
 
     // A single node's file
     live("save", All, "3600 1 300 100 60 10000", Field::SavePoints(|s| &mut s.save),
-        "When a single node writes its keys to disk by itself: so many seconds after the last time if there were so many \
-         changes; then also when it is stopped in order. Empty: never. A cluster's nodes have their logs."),
+        "Pairs of seconds and changes. A single node saves its keys once that many seconds have passed with at least that many \
+         changes, and at a graceful shutdown. Empty: never. Cluster nodes use their Raft logs instead."),
     live("stop-writes-on-bgsave-error", All, "no", Field::YesNo(|s| &mut s.stop_writes_on_bgsave_error),
         "yes: a single node with save rules answers writes and PING with MISCONF from a failed background save until a save \
          succeeds, as Redis does by default."),
@@ -213,12 +215,13 @@ pub static DIRECTIVES: &[Directive] = &[
         "yes: a single node writes each change to a log in dir before it answers, and replays that when it starts. A cluster's \
          nodes have their Raft logs: see durability."),
     live("appendfsync", All, "everysec", Field::Fsync(|s| &mut s.appendfsync),
-        "When that log is synced to the disk, so that it outlasts a power loss: always (before the answer), everysec, or no (when \
-         the kernel does it)."),
+        "When the append-only log is synced to disk, so that it survives a power loss: always (before the reply), everysec, or \
+         no (when the kernel does it)."),
     live("auto-aof-rewrite-percentage", All, "100", Field::Number(|s| &mut s.auto_aof_rewrite_percentage, 0, i32::MAX as u32),
-        "That log is compacted when it has grown by so many percent since the last time. 0: only by BGREWRITEAOF."),
+        "The append-only log is compacted when it has grown by this percentage since the last compaction. 0: only by \
+         BGREWRITEAOF."),
     live("auto-aof-rewrite-min-size", All, "64mb", Field::Bytes(|s| &mut s.auto_aof_rewrite_min_size, 0, i64::MAX as u64),
-        "Bytes up to which that log is not compacted by itself."),
+        "The size up to which the append-only log is not compacted automatically."),
 
     startup("databases", Agreed, "16", Field::Number(|s| &mut s.databases, 1, 1024),
         "Databases that SELECT can choose from, numbered from 0. A cluster has number 0 only, except at the standalone-port of a \
@@ -229,28 +232,26 @@ pub static DIRECTIVES: &[Directive] = &[
         "Bytes that the keys and values of this node may take, over all shards it holds; or a part of the container's limit or \
          the machine's memory, as 75%. 0: no limit."),
     live("maxmemory-policy", Agreed, "noeviction", Field::Policy(|s| &mut s.maxmemory_policy),
-        "What goes when maxmemory is reached. noeviction: nothing, writes get an error. allkeys-adaptive, the best for a cache: \
-         the key idle longest for the number of its uses. allkeys-lru: the key used longest ago. allkeys-lfu: the key used least \
-         frequently. allkeys-random: any key. volatile-adaptive, -lru, -lfu and -random: the same of the keys that expire; \
-         volatile-ttl: of these the one that expires soonest. All but the random ones look at a sample of keys."),
+        "What to evict at maxmemory. noeviction refuses writes instead. allkeys-adaptive, the best for a cache, evicts the key \
+         idle longest for its number of uses. The others work as in Redis; volatile policies evict only keys that expire."),
     live("maxmemory-samples", Agreed, "5", Field::Count(|s| &mut s.maxmemory_samples, 1, 64),
         "Keys looked at to choose one to evict (the adaptive policies: three times as many): more is more exact and slower."),
     live("lfu-log-factor", Agreed, "10", Field::Number(|s| &mut s.lfu_log_factor, 0, INT_MAX as u32),
         "For the lfu policies: how slowly a key's counter of uses (up to 255) rises. With 10 it is full after a million."),
     live("lfu-decay-time", Agreed, "1", Field::Number(|s| &mut s.lfu_decay_time, 0, INT_MAX as u32),
-        "Minutes without a use in which the counter falls by one. 0: it doesn't fall."),
+        "For the lfu policies: the idle minutes after which a key's counter of uses falls by one. 0: it never falls."),
     live("activedefrag", All, "yes", Field::YesNo(|s| &mut s.activedefrag),
         "yes: move keys in the background to close the gaps that removed keys leave in memory, so that it returns to the system."),
     live("active-defrag-ignore-bytes", All, "4mb", Field::Bytes(|s| &mut s.active_defrag_ignore_bytes, 0, i64::MAX as u64),
-        "Gaps of fewer bytes than this are left alone."),
+        "Defragmentation does not start while fragmentation wastes fewer bytes than this."),
     live("active-defrag-threshold-lower", All, "1", Field::Number(|s| &mut s.active_defrag_threshold_lower, 0, INT_MAX as u32),
-        "So are gaps below this percentage of the allocated memory."),
+        "Defragmentation does not start while fragmentation is below this percentage of the allocated memory."),
     live("active-defrag-threshold-upper", All, "10", Field::Number(|s| &mut s.active_defrag_threshold_upper, 0, INT_MAX as u32),
-        "The percentage from which on closing them gets the greatest effort."),
+        "The percentage of fragmentation at which defragmentation makes its greatest effort."),
     live("active-defrag-cycle-min", All, "5", Field::Number(|s| &mut s.active_defrag_cycle_min, 0, INT_MAX as u32),
-        "The effort at the lower threshold, in percent of one core."),
+        "The effort of defragmentation at active-defrag-threshold-lower, in percent of one core."),
     live("active-defrag-cycle-max", All, "75", Field::Number(|s| &mut s.active_defrag_cycle_max, 0, INT_MAX as u32),
-        "The effort at the upper threshold, in percent of one core."),
+        "The effort of defragmentation at active-defrag-threshold-upper, in percent of one core."),
 
     live("maxmemory-clients", All, "0", Field::Portion(|s| &mut s.maxmemory_clients),
         "Bytes that all clients' buffers may take together (requests not yet complete, replies not yet read, pushes, MULTI's \
@@ -260,7 +261,8 @@ pub static DIRECTIVES: &[Directive] = &[
     live("stream-idmp-duration", Agreed, "100", Field::Number(|s| &mut s.stream_idmp_duration, 1, 86_400),
         "Seconds for which a stream remembers a message of XADD IDMP. A stream takes it at its first such XADD; XCFGSET changes it."),
     live("stream-idmp-maxsize", Agreed, "100", Field::Number(|s| &mut s.stream_idmp_maxsize, 1, 10_000),
-        "Such messages that a stream remembers of each producer. A stream takes it in the same way."),
+        "How many messages of XADD IDMP a stream remembers per producer. A stream takes the value at its first such XADD; \
+         XCFGSET changes it."),
     live("proto-max-bulk-len", Agreed, "64mb", Field::Bytes(|s| &mut s.proto_max_bulk_len, MIB, MAX_BULK),
         "The longest request or transaction (but for 1mb of keys and options), and so the longest value; a longer one is \
          refused. Every copy holds a value two or three times while it is written."),
@@ -268,28 +270,27 @@ pub static DIRECTIVES: &[Directive] = &[
         "Bytes a client may have sent of requests that are not yet complete; one that sends more is closed."),
     live("client-output-buffer-limit", Agreed, "normal 1gb 256mb 60 replica 256mb 64mb 60 pubsub 32mb 8mb 60",
         Field::OutputLimits(|s| &mut s.client_output_buffer_limit),
-        "Bytes of replies and pushes that may wait for a client that does not read, by class: it is closed at once above \
-         the hard limit, or when above the soft limit for so many seconds on end. 0: no limit. May be given once a class."),
+        "Limits the replies and pushes that wait for a client. The client is closed above the hard limit, or after that many \
+         seconds above the soft limit. 0: no limit. Repeat it for each class."),
     live("tracking-table-max-keys", Agreed, "1000000", Field::Count(|s| &mut s.tracking_table_max_keys, 0, usize::MAX),
         "Keys remembered for client-side caching; beyond it the clients of some key are told to drop it. 0: no limit."),
     live("invalidation-window-bytes", Agreed, "auto", Field::BytesOrAuto(|s| &mut s.invalidation_window_bytes, 1 << 40),
-        "Bytes of the newest changes that each copy of a shard remembers, so that a cache which was away can be told what \
-         it has missed (INVALIDATIONS SUBSCRIBE). One that was away for longer is told to drop the shard's slots. auto: all \
-         copies on the node share 1/32 of maxmemory, at least 4mb and at most 96mb."),
+        "Bytes of recent changes that each replica remembers for near caches that reconnect. A cache that has missed more drops \
+         the shard's keys. auto: the node's replicas share 1/32 of maxmemory, between 4mb and 96mb."),
     live("invalidation-window-seconds", Agreed, "600", Field::Seconds(|s| &mut s.invalidation_window_seconds, 1, INT_MAX),
-        "Seconds for which they are remembered at most."),
+        "The longest time for which a replica remembers a change for near caches that reconnect."),
     live("notify-keyspace-events", Agreed, "\"\"", Field::Events(|s| &mut s.notify_keyspace_events),
-        "Which events of keys are announced as messages, in redis.conf's letters. K on __keyspace@0__:KEY, E on \
-         __keyevent@0__:EVENT; g generic commands, $ strings, h hashes, x expired, e evicted, A all of these; n new keys, m \
-         keys that a read did not find. Empty: none."),
+        "Which keyspace notifications are published, in redis.conf's letters. K and E choose the keyspace and keyevent \
+         channels. Classes include g (generic), x (expired), e (evicted) and A (all but n, new keys, and m, misses). Empty: \
+         none."),
     live("notify-keyspace-scope", Agreed, "node", Field::Scope(|s| &mut s.notify_keyspace_scope),
         "node: this node announces the events of the shards it leads, as a Redis Cluster's does. cluster: those of all \
          shards, so that subscribing on any one node is enough. The same on all nodes, like notify-keyspace-events."),
     live("hz", All, "10", Field::Number(|s| &mut s.hz, 1, 500),
-        "Rounds of upkeep a second: expired keys, eviction, idle clients."),
+        "How many times per second the node looks for expired keys, keys to evict and idle clients."),
 
     live("slowlog-log-slower-than", All, "10000", Field::Micros(|s| &mut s.slowlog_log_slower_than),
-        "Microseconds of execution from which on a request is kept for SLOWLOG. -1: none is."),
+        "SLOWLOG records requests that run for at least this many microseconds. -1: it records none."),
     live("slowlog-max-len", All, "128", Field::Count(|s| &mut s.slowlog_max_len, 0, 1 << 20),
         "Requests kept for SLOWLOG, the newest."),
     live("commandlog-execution-slower-than", All, "10000", Field::Micros(|s| &mut s.slowlog_log_slower_than),
@@ -298,7 +299,7 @@ pub static DIRECTIVES: &[Directive] = &[
         "Valkey's name of slowlog-max-len."),
 
     live("latency-monitor-threshold", All, "0", Field::Millis(|s| &mut s.latency_monitor_threshold, 0, MINUTE_MS),
-        "Milliseconds from which on LATENCY notes what took so long. 0: nothing is noted."),
+        "LATENCY records events that take at least this many milliseconds. 0: it records none."),
 
     live("busy-reply-threshold", Agreed, "5000", Field::Millis(|s| &mut s.busy_reply_threshold, 0, i64::MAX as u64),
         "Milliseconds that a script may run before the requests that wait for it are answered with BUSY. 0: they never are."),
@@ -309,26 +310,25 @@ pub static DIRECTIVES: &[Directive] = &[
     startup("cluster-enabled", All, "no", Field::YesNo(|s| &mut s.cluster_enabled),
         "yes: this node is one of a cluster. no: it serves all slots alone."),
     startup("cluster-seeds", All, "\"\"", Field::Addresses(|s| &mut s.cluster_seeds),
-        "The client address, host:port, of every node a new cluster is made of, the same on all of them. The cluster \
-         forms once all are present and empty, and never a second time. Without seeds a node waits for redis-cli --cluster \
-         create, or CLUSTER MEET. host:port@port also names a seed's bus port."),
+        "The host:port, or host:port@bus-port, of every node of a new cluster. The cluster forms only once, when all are \
+         present and empty. Without seeds, a node waits for redis-cli --cluster create or CLUSTER MEET."),
     startup("cluster-shards", All, "0", Field::Count(|s| &mut s.cluster_shards, 0, 1024),
         "Shards a new cluster is made with; each is a Raft group that owns an equal part of the 16384 slots. 0: as many \
          as nodes, also when nodes come and go. CLUSTER ARRANGE changes it later."),
     startup("cluster-copies", All, "3", Field::Count(|s| &mut s.cluster_copies, 1, 7),
-        "Nodes that hold a copy of each shard, its leader included. An odd number: a shard serves while more than half \
-         of its copies live."),
+        "The number of replicas of each shard, its leader included. Choose an odd number: a shard serves while more than half \
+         of its replicas are up."),
     startup("cluster-region", Node, "\"\"", Field::Text(|s| &mut s.cluster_region),
-        "Where this node stands. All shards are led in the region of the nodes that formed the cluster, and every other one \
-         follows with a copy of each, for reads (replica-port), until CLUSTER PROMOTE makes it the one that leads. Empty: wherever shards are led."),
+        "This node's region. The region that formed the cluster leads all shards. Every other region keeps a replica of each \
+         for reads (replica-port), until CLUSTER PROMOTE makes it lead. Empty: the leading region."),
     live("availability-zone", Node, "\"\"", Field::Text(|s| &mut s.announce.zone),
         "A name shared by the nodes that may fail together, such as a data centre or a rack. The replicas of each shard spread over \
          the zones, and clients can prefer those of their own. Empty: the node fails alone."),
     startup("cluster-port", Node, "0", Field::Port(|s| &mut s.cluster_port),
         "The port the other nodes connect to. 0: port + 10000 (tls-port + 10000 with port 0)."),
     live("cluster-announce-ip", Node, "\"\"", Field::Text(|s| &mut s.announce.ip),
-        "The address or host name that clients and nodes are told to reach this node by. A name is waited for until it resolves. \
-         Empty: the address of bind; of several, the one at which the other nodes meet this one."),
+        "The address or host name at which clients and nodes are told to reach this node. The node waits until a name resolves. \
+         Empty: the address of bind; of several, the one that other nodes use."),
     live("cluster-announce-port", Node, "0", Field::Port(|s| &mut s.announce.port),
         "What clients are told in place of port, behind a port mapping (in place of tls-port, if that is the only one). 0: port."),
     live("cluster-announce-tls-port", Node, "0", Field::Port(|s| &mut s.announce.tls_port),
@@ -336,36 +336,34 @@ pub static DIRECTIVES: &[Directive] = &[
     live("cluster-announce-bus-port", Node, "0", Field::Port(|s| &mut s.announce.bus_port),
         "What other nodes are told in place of cluster-port. 0: cluster-port."),
     live("cluster-announce-mapped-ports", Node, "\"\"", Field::PortMappings(|s| &mut s.announce.mapped_ports),
-        "The same for any of this node's ports, such as replica-port, standalone-port and sentinel-port: pairs published:own, as \
-         docker run -p takes them."),
+        "The published numbers of any ports behind a port mapping, such as standalone-port and sentinel-port: pairs \
+         published:own, as docker run -p takes them."),
     live("cluster-announce-hostname", Node, "\"\"", Field::Hostname(|s| &mut s.announce.hostname),
         "A name for this node that clients are told beside its address, or in its place (cluster-preferred-endpoint-type)."),
     live("cluster-preferred-endpoint-type", Agreed, "ip", Field::Endpoint(|s| &mut s.cluster_preferred_endpoint_type),
         "Where this node sends clients. ip: to a node's cluster-announce-ip or address. hostname: to its cluster-announce-hostname. \
          unknown-endpoint: to the host that they have asked, at the node's port."),
     startup("cluster-secret", All, "\"\"", Field::Secrets(|s| &mut s.cluster_secret),
-        "What the nodes of a cluster know each other by, the same on all of them; who doesn't know it reaches nothing at \
-         cluster-port. Empty: requirepass, or else masterauth. To change it without a pause, start each node again with the \
-         new secret and the old one behind it, and then with the new one alone."),
+        "The secret with which nodes authenticate each other. Empty: requirepass, or else masterauth. To change it, restart \
+         each node with the new secret followed by the old one, and then with the new one alone."),
     startup("masterauth", All, "\"\"", Field::Secrets(|s| &mut s.masterauth),
         "Takes the place of cluster-secret where neither that nor requirepass is set."),
     startup("primaryauth", All, "\"\"", Field::Secrets(|s| &mut s.masterauth),
         "Valkey's name of masterauth."),
     startup("durability", All, "quorum", Field::Durability(|s| &mut s.durability),
-        "When a write is acknowledged. quorum: when it is written to the logs of most copies, which are on disk a second \
-         later at most. quorum-fsync: when it is on the disks of most copies. memory: when it is in the memory of most \
-         copies; nothing is kept on disk. In a cluster only; for a single node see save and appendonly."),
+        "When a cluster acknowledges a write. quorum: once a majority of replicas have logged it; logs are synced within a \
+         second. quorum-fsync: once a majority have synced it. memory: once a majority have it; nothing is kept on disk."),
     startup("cluster-heartbeat-interval", Agreed, "50", Field::Millis(|s| &mut s.cluster_heartbeat_interval, 5, MINUTE_MS),
         "Milliseconds between the heartbeats of a shard's leader."),
     startup("cluster-election-timeout", Agreed, "200", Field::Millis(|s| &mut s.cluster_election_timeout, 10, MINUTE_MS),
-        "Milliseconds of silence after which a shard's followers elect a new leader; each draws between once and twice \
-         this. A failover takes three to four times this, or twice this if the leader's process has died. At least twice cluster-heartbeat-interval."),
+        "Followers elect a new leader after a silence of once to twice this. A failover takes three to four times this, or \
+         twice this if the leader's process has died. At least twice cluster-heartbeat-interval."),
     startup("cluster-replace-after", Agreed, "15", Field::Seconds(|s| &mut s.cluster_replace_after, 1, INT_MAX),
-        "Seconds that a node must have been silent before an empty one that joins from another address gets its place and \
-         its copies. One that comes from the address of the silent node gets them at once. After the same time others take over \
-         what it has, if there are more nodes than copies."),
+        "How long a node must be silent before its replicas go to an empty node that joins, or to the others if there are more \
+         nodes than cluster-copies. An empty node at the same address gets them at once."),
     startup("cluster-dns-ttl", Node, "0", Field::Seconds(|s| &mut s.cluster_dns_ttl, 0, INT_MAX),
-        "Seconds after its start in which this node's name may still lead to a former address. So long clients are not sent to that name."),
+        "For how long after its start this node's name may still resolve to a former address. Meanwhile, clients are not sent \
+         to that name."),
     startup("cluster-auto-recover", All, "no", Field::YesNo(|s| &mut s.cluster_auto_recover),
         "Does CLUSTER RECOVER FORCE when a majority is lost and empty nodes have the host names of all that are missing. It can lose \
          acknowledged writes: only for nodes whose dir ends with their machine."),

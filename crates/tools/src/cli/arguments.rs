@@ -15,15 +15,65 @@ use crate::client::target::{Credentials, Target};
 use crate::follow::by_scan;
 use crate::follow::source::SentinelOptions;
 
+const CLUSTER_NOTES: &str = "\
+Examples:
+  slotcast cluster up              Start three nodes with three shards
+  slotcast cluster up --shards 1   The same with one shard, for programs written for a single Redis
+  slotcast cluster down            Stop the nodes and keep their data
+
+Node N serves cluster clients at port 700N, plain clients at 710N, Sentinel clients at 720N,
+and the console at 730N.";
+
+const STATUS_NOTES: &str = "\
+Examples:
+  slotcast status 127.0.0.1:7001
+  slotcast status rediss://10.0.0.1:7000 --cacert /etc/slotcast/tls/ca.crt
+
+The exit code is 0 if health is good, 1 if it is degraded, and 2 if it is down or unknown.
+A password that is not in the URL comes from REDISCLI_AUTH.";
+
+const BACKUP_NOTES: &str = "\
+Examples:
+  slotcast backup 10.0.0.1:7000 backup-1
+  slotcast backup --check backup-1
+
+A password that is not in the URL comes from REDISCLI_AUTH.";
+
+const RESTORE_NOTES: &str = "\
+Examples:
+  slotcast restore backup-1 10.0.0.1:7000
+  slotcast restore backup-1 10.0.0.1:7000 --replace --strict
+
+A password that is not in the URL comes from REDISCLI_AUTH.";
+
+const FOLLOW_NOTES: &str = "\
+Examples:
+  slotcast follow old-redis:6379 10.0.0.1:7000            Copy the keys, then follow the writes
+  slotcast follow old-redis:6379 10.0.0.1:7000 --verify   Meanwhile, compare the two sides
+  slotcast follow old-redis:6379 10.0.0.1:7000 --finish   Cut over, once the writers have stopped
+
+It runs until the import is finished (exit code 0), aborted or stopped (1); run again, it resumes.
+--user and --tls-* are for the target. Passwords that are not in the URLs come from REDISCLI_AUTH
+(the target), SLOTCAST_SOURCE_AUTH (the source) and SLOTCAST_SENTINEL_AUTH (its Sentinels, if they
+have their own).";
+
+const COMPLETIONS_NOTES: &str = "\
+Examples:
+  slotcast completions bash > ~/.local/share/bash-completion/completions/slotcast
+  slotcast completions fish > ~/.config/fish/completions/slotcast.fish";
+
 /// All of them.
 pub fn subcommands() -> Vec<Command> {
     let url = Arg::new("URL").required(true);
     let url = url.help("Any node: HOST:PORT, or redis[s]://[[USER]:PASSWORD@]HOST[:PORT]");
     let folder = Arg::new("DIR").required(true).value_parser(value_parser!(PathBuf));
     let no_users = switch("no-users", "Leave ACL users out");
-    let status = client("status", "Show the nodes and health of a cluster or a single node").arg(&url);
+    let status = client("status", "Show the nodes and health of a cluster or a single node")
+        .after_help(STATUS_NOTES)
+        .arg(&url);
     let backup =
         client("backup", "Save the keys, functions and users of a running cluster or node to a folder")
+            .after_help(BACKUP_NOTES)
             .override_usage("slotcast backup [OPTIONS] <URL> <DIR>\n       slotcast backup --check <DIR>")
             .args([url.clone(), folder.clone().help("A new or empty folder"), no_users.clone()])
             .arg(
@@ -41,6 +91,7 @@ pub fn subcommands() -> Vec<Command> {
                     .conflicts_with_all(["URL", "DIR", "format", "no-users"]),
             );
     let restore = client("restore", "Bring a backup into a running cluster or node")
+        .after_help(RESTORE_NOTES)
         .args([folder.help("A backup, or a folder of RDB files or append-only files"), url, no_users])
         .arg(switch("replace", "Give keys, functions and users that exist the backup's values"))
         .arg(switch("strict", "Fail if the target has not kept every key, as when it evicts"))
@@ -50,6 +101,7 @@ pub fn subcommands() -> Vec<Command> {
         );
     let completions = Command::new("completions")
         .about("Print the completions for a shell")
+        .after_help(COMPLETIONS_NOTES)
         .arg(Arg::new("SHELL").required(true).value_parser(value_parser!(Shell)));
     vec![cluster(), status, backup, restore, follow(), completions]
 }
@@ -64,16 +116,13 @@ fn option(name: &'static str, value: &'static str, help: &'static str) -> Arg {
 
 /// A command that connects to a server. The aliases are redis-cli's names.
 fn client(name: &'static str, about: &'static str) -> Command {
-    Command::new(name)
-        .about(about)
-        .after_help("A password that is not in the URL comes from REDISCLI_AUTH.")
-        .args([
-            option("user", "NAME", "Log in as this user").value_parser(value_parser!(OsString)),
-            option("tls-ca-cert-file", "FILE", "For rediss://: trust this CA instead of the system's")
-                .visible_alias("cacert"),
-            option("tls-cert-file", "FILE", "For rediss://: the client's certificate").visible_alias("cert"),
-            option("tls-key-file", "FILE", "For rediss://: its private key").visible_alias("key"),
-        ])
+    Command::new(name).about(about).args([
+        option("user", "NAME", "Log in as this user").value_parser(value_parser!(OsString)),
+        option("tls-ca-cert-file", "FILE", "For rediss://: trust this CA instead of the system's")
+            .visible_alias("cacert"),
+        option("tls-cert-file", "FILE", "For rediss://: the client's certificate").visible_alias("cert"),
+        option("tls-key-file", "FILE", "For rediss://: its private key").visible_alias("key"),
+    ])
 }
 
 fn follow() -> Command {
@@ -87,30 +136,49 @@ fn follow() -> Command {
     let only_with_finish =
         |flag: Arg| flag.requires("finish").conflicts_with_all(["check", "verify", "abort"]);
     client("follow", "Copy a running Redis or Valkey into a cluster or node, and follow its writes")
-        .after_help(
-            "It runs until the import is finished (exit code 0), aborted or stopped (1); run again, it resumes.\n\
-             --user and --tls-* are for the target. Passwords that are not in the URLs come from REDISCLI_AUTH (the target),\n\
-             SLOTCAST_SOURCE_AUTH (the source) and SLOTCAST_SENTINEL_AUTH (its Sentinels, if they have their own).",
-        )
+        .after_help(FOLLOW_NOTES)
         .args(sides.map(|side| side.required(true)))
         .args([
-            switch("by-scan", "Scan instead of replicating: for a source without PSYNC, and the way back to a Redis"),
-            switch("overwrite", "With --by-scan into a Redis: replace or remove the keys that it has").requires("by-scan"),
-            option("spool-dir", "DIR", "Where the source's stream waits for the target [default: $TMPDIR, or /tmp]")
-                .value_parser(value_parser!(PathBuf)),
-            switch("strict", "Fail, and leave the import open, if the target would refuse what the source's clients send")
-                .conflicts_with_all(["verify", "abort"]),
-            switch("users", "Set the source's ACL users at the target, except `default` and the one that logs in there")
-                .conflicts_with_all(["verify", "abort", "source-lost"]),
+            switch(
+                "by-scan",
+                "Scan instead of replicating: for a source without PSYNC, and the way back to a Redis",
+            ),
+            switch("overwrite", "With --by-scan into a Redis: replace or remove the keys that it has")
+                .requires("by-scan"),
+            option(
+                "spool-dir",
+                "DIR",
+                "Where the source's stream waits for the target [default: $TMPDIR, or /tmp]",
+            )
+            .value_parser(value_parser!(PathBuf)),
+            switch(
+                "strict",
+                "Fail, and leave the import open, if the target would refuse what the source's clients send",
+            )
+            .conflicts_with_all(["verify", "abort"]),
+            switch(
+                "users",
+                "Set the source's ACL users at the target, except `default` and the one that logs in there",
+            )
+            .conflicts_with_all(["verify", "abort", "source-lost"]),
         ])
         .next_help_heading("Instead of following")
         .args([
             switch("check", "Only check whether the import can begin"),
             switch("verify", "Compare the values and deadlines of both sides; exit code 1: they differ"),
-            switch("finish", "End the import once the source's writes have stopped and the target has them all"),
-            only_with_finish(switch("source-lost", "With --finish: keep what has come, though writes may be missing")),
-            only_with_finish(switch("all-users", "With --finish: set all of the source's users, also `default`"))
-                .conflicts_with("source-lost"),
+            switch(
+                "finish",
+                "End the import once the source's writes have stopped and the target has them all",
+            ),
+            only_with_finish(switch(
+                "source-lost",
+                "With --finish: keep what has come, though writes may be missing",
+            )),
+            only_with_finish(switch(
+                "all-users",
+                "With --finish: set all of the source's users, also `default`",
+            ))
+            .conflicts_with("source-lost"),
             switch("abort", "Give the import up, and remove its keys from the target"),
         ])
         .group(ArgGroup::new("action").args(["check", "verify", "finish", "abort"]))
@@ -118,8 +186,10 @@ fn follow() -> Command {
         .args([
             name("source-user", "Log in at the source as this user"),
             option("source-tls-ca-cert-file", "FILE", "For rediss://: trust this CA instead of the system's"),
-            option("source-tls-cert-file", "FILE", "For rediss://: the client's certificate").requires("source-tls-key-file"),
-            option("source-tls-key-file", "FILE", "For rediss://: its private key").requires("source-tls-cert-file"),
+            option("source-tls-cert-file", "FILE", "For rediss://: the client's certificate")
+                .requires("source-tls-key-file"),
+            option("source-tls-key-file", "FILE", "For rediss://: its private key")
+                .requires("source-tls-cert-file"),
             option("master-name", "NAME", "Which master, if SOURCE is a Sentinel that watches several"),
             name("sentinel-user", "Log in at the Sentinels as this user"),
         ])
@@ -156,6 +226,7 @@ fn cluster() -> Command {
         ]);
     Command::new("cluster")
         .about("Run a trial cluster on this machine: up, status, down")
+        .after_help(CLUSTER_NOTES)
         .subcommand_required(true)
         .arg(
             path("dir", "DIR", "The folder of its data and logs")
@@ -164,7 +235,7 @@ fn cluster() -> Command {
                 .global(true),
         )
         .arg(port("base-port", "Node 1's port; the others follow it [default: 7001]").global(true))
-        .subcommand(up)
+        .subcommand(up.after_help(CLUSTER_NOTES))
         .subcommand(
             Command::new("status")
                 .about("Show the nodes and health; exit code 0: good, 1: degraded, 2: down"),

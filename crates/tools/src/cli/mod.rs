@@ -8,6 +8,7 @@ mod arguments;
 mod backup;
 mod check;
 mod follow;
+pub mod help;
 mod outlook;
 mod output;
 mod restore;
@@ -31,6 +32,10 @@ use crate::cli::output::say;
 /// Runs the command that the arguments name (the program's name first). `None`: they are a node's.
 pub fn run(arguments: &[OsString]) -> Option<ExitCode> {
     let word = arguments.get(1)?;
+    if word == "help" && !Path::new(word).is_file() {
+        let printed = help::about(&arguments[2..]).map(|text| say(text.trim_end()));
+        return Some(exit_code(printed.map(|()| 0), 1));
+    }
     let name = subcommands().into_iter().find(|command| command.get_name() == word)?.get_name().to_owned();
     // For `status`, 1 means that the cluster serves.
     let is_status = |word: &OsString| word == "status";
@@ -52,10 +57,15 @@ pub fn run(arguments: &[OsString]) -> Option<ExitCode> {
             Err(without_logins(error.to_string().trim_start_matches("error: ").trim_end(), arguments))
         }
     };
-    Some(ExitCode::from(ended.unwrap_or_else(|error| {
+    Some(exit_code(ended, failure))
+}
+
+/// Prints a command's error, if it has ended with one. The exit code is then `failure`.
+fn exit_code(ended: Result<u8, String>, failure: u8) -> ExitCode {
+    ExitCode::from(ended.unwrap_or_else(|error| {
         eprintln!("slotcast: {error}");
         failure
-    })))
+    }))
 }
 
 /// clap quotes an argument that it does not expect, which may be a URL with a password.
@@ -101,12 +111,4 @@ fn execute(name: &str, matches: &ArgMatches) -> Result<u8, String> {
             Ok(0)
         }
     }
-}
-
-/// What `slotcast --help` says of these commands.
-pub fn summary() -> String {
-    let line = |command: &clap::Command| {
-        format!("  slotcast {:<12} {}\n", command.get_name(), command.get_about().unwrap_or_default())
-    };
-    format!("\nCommands, each with its own --help:\n{}", subcommands().iter().map(line).collect::<String>())
 }
