@@ -105,7 +105,7 @@ CHECKS = {
         Check(
             "--maxmemory 1gb",
             "the flag applies",
-            prints("redis-cli -p 7000 config get maxmemory | tail -1", str(1 << 30)),
+            prints("redis-cli -p 6379 config get maxmemory | tail -1", str(1 << 30)),
         ),
         Check("config set", "the limit changes", printed(f"^{2 << 30}$")),
     ],

@@ -15,7 +15,7 @@ PASSWORD = "0123456789abcdef"
 CONFIGURATION = "/etc/slotcast/slotcast.conf"
 PACKAGING_TIMEOUT_S = 900
 LINTIAN_EXCEPTIONS = (
-    "no-changelog",  # The history is in git, and upgrade.md has the notes by version.
+    "no-changelog",  # The history is in git, and docs/reference/upgrade.md has the notes by version.
     "no-manual-page",  # --help lists every directive.
     "non-standard-file-perm",  # The configuration holds passwords.
 )

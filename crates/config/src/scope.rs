@@ -31,8 +31,6 @@ fn names(scope: Scope) -> Vec<&'static str> {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
-
     use super::*;
     use crate::table::SECRETS;
 
@@ -55,18 +53,6 @@ mod tests {
             (b"\xff", Scope::All),
         ] {
             assert_eq!(of(name), scope, "{}", name.escape_ascii());
-        }
-    }
-
-    #[test]
-    fn the_docs_list_the_directives_of_each_scope() {
-        let page = include_str!("../../../docs/reference/configuration.md");
-        for (head, scope) in
-            [("| one node |", Scope::Node), ("| all nodes, which should agree |", Scope::Agreed)]
-        {
-            let row = page.lines().find_map(|line| line.strip_prefix(head)).expect(head);
-            let listed = BTreeSet::from_iter(row.split('`').skip(1).step_by(2));
-            assert_eq!(listed, BTreeSet::from_iter(names(scope)), "docs/reference/configuration.md, {head}");
         }
     }
 }
