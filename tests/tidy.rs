@@ -45,6 +45,19 @@ const SOCKET_FOLDERS: &[&str] =
 /// Re-exports keep this library's released paths.
 const RE_EXPORTS: &str = "crates/near-cache/src/lib.rs";
 
+/// The list of the features that each format version has added.
+const VERSION_GATES: &str = "crates/base/src/version.rs";
+
+/// Lines that compare a version with a number and are no gates, by their file and a part of their text.
+const NOT_GATES: &[(&str, &str)] = &[
+    // The version of Redis's file format.
+    ("crates/keyspace/src/rdb/file.rs", "self.version"),
+    // A slot's count of changes.
+    ("crates/keyspace/src/memory/slot.rs", "self.version"),
+    // The table that decodes an entry's version.
+    ("crates/shard/src/log/proposal.rs", "[FORM_"),
+];
+
 const LONGEST_FILE: usize = 700;
 const LONGEST_FUNCTION: usize = 70;
 
@@ -265,6 +278,44 @@ fn each_file_names_only_what_it_may() {
     assert_clean(product().iter().flat_map(foreign_names));
 }
 
+/// Whether a line declares a constant that is named like a version gate.
+fn declares_gate(line: &str) -> bool {
+    let is_gate = |name: &&str| name.ends_with("SINCE") && line.contains(&format!("{name}: u16"));
+    names_after(line, "const ").iter().any(is_gate)
+}
+
+/// Whether a line orders a format version against a number, or against a constant that is not from [`VERSION_GATES`].
+fn compares_with_stray_gate(line: &str) -> bool {
+    let tokens: Vec<&str> = line.split_whitespace().collect();
+    tokens.windows(3).any(|window| {
+        let left = window[0].trim_end_matches("()");
+        let is_version = ["rules", ".version", "understood"].iter().any(|name| left.ends_with(name));
+        let is_ordered = ["<", "<=", ">", ">="].contains(&window[1]);
+        let right = window[2];
+        let is_listed = right.contains("version::") || right.starts_with("NEWEST");
+        let name = right.rsplit("::").next().unwrap_or(right);
+        let is_fixed = name.starts_with(|c: char| matches!(c, '1'..='9' | 'A'..='Z'));
+        is_version && is_ordered && is_fixed && !is_listed
+    })
+}
+
+fn stray_gates(source: &Source) -> Vec<String> {
+    let mut findings = Vec::new();
+    for (number, line) in source.code() {
+        let is_exempt = NOT_GATES.iter().any(|(path, text)| source.path == *path && line.contains(text));
+        if !is_exempt && (declares_gate(line) || compares_with_stray_gate(line)) {
+            let rule = format!("list a version gate in {VERSION_GATES}, and name it as `version::FEATURE`");
+            findings.push(source.finding(number, rule));
+        }
+    }
+    findings
+}
+
+#[test]
+fn version_gates_are_listed_in_one_place() {
+    assert_clean(server().iter().flat_map(stray_gates));
+}
+
 fn long_functions(source: &Source) -> Vec<String> {
     let mut findings = Vec::new();
     for (number, line) in
@@ -465,6 +516,30 @@ mod rules {
         assert_eq!(findings("src/server/mod.rs", "use tokio::net::TcpStream;"), 0);
         assert_eq!(findings("src/lib.rs", "pub use crate::node::Node;"), 1);
         assert_eq!(findings(RE_EXPORTS, "pub use memory::l1;"), 0);
+    }
+
+    #[test]
+    fn gates() {
+        let findings = |text: &str| stray_gates(&Source::new("src/x.rs", text)).len();
+        for bad in [
+            "const SINCE: u16 = 8;",
+            "    pub const ZONE_SINCE: u16 = 6;",
+            "if keys.rules >= 5 {",
+            "if view.topology.version < ZONES {",
+            "proposer.version() >= parts::LONG",
+            "PART if understood() > 1 => {",
+        ] {
+            assert_eq!(findings(bad), 1, "{bad}");
+        }
+        for good in [
+            "if keys.rules >= version::INCREMENTAL_ZSCAN {",
+            "topology.version < NEWEST",
+            "row.version <= keys.rules",
+            "const SINCE: (u32, u32) = (8, 6);",
+            "#[cfg(test)]\nassert!(rules >= 6);",
+        ] {
+            assert_eq!(findings(good), 0, "{good}");
+        }
     }
 
     #[test]

@@ -11,8 +11,8 @@ mod checks;
 use libfuzzer_sys::fuzz_target;
 use serde_json::Value;
 use serde_json_path::JsonPath;
+use slotcast_base::version;
 use slotcast_command::json::path::query::Path;
-use slotcast_command::json::semantics::REDIS_SINCE;
 use slotcast_keyspace::types::document::parse::parse;
 
 fuzz_target!(|bytes: &[u8]| {
@@ -21,7 +21,7 @@ fuzz_target!(|bytes: &[u8]| {
         return;
     }
     // Redis takes an index before an array's start for 0. The older semantics follow the standard there.
-    let rules = if bytes.contains(&b'-') { REDIS_SINCE - 1 } else { REDIS_SINCE };
+    let rules = if bytes.contains(&b'-') { version::REDIS_JSON - 1 } else { version::REDIS_JSON };
     let Ok(path) = Path::parse(bytes, rules) else { return };
     let Ok(oracle) = JsonPath::parse(&path.normalized()) else { return };
     let value = |text: &[u8]| serde_json::from_slice::<Value>(text).unwrap();

@@ -10,6 +10,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use slotcast_base::id::NodeId;
 use slotcast_base::time::Millis;
+use slotcast_base::version;
 use slotcast_net::bus::Bus;
 use slotcast_session::shared::outage::is_cut_off;
 use slotcast_shard::log::piece::OUTCOME_TIMEOUT;
@@ -17,7 +18,7 @@ use slotcast_topology::view::View;
 use tokio::time::{sleep, sleep_until};
 use tracing::warn;
 
-use crate::node::opinions::{self, Opinion, SINCE};
+use crate::node::opinions::{self, Opinion};
 use crate::server::Server;
 use crate::server::fence::Named;
 
@@ -218,7 +219,11 @@ impl Watch {
 
     /// The other nodes that can be asked.
     fn in_reach(&self, view: &View) -> Vec<NodeId> {
-        let able = view.topology.nodes.iter().filter(|(id, node)| **id != view.me && node.version >= SINCE);
+        let able = view
+            .topology
+            .nodes
+            .iter()
+            .filter(|(id, node)| **id != view.me && node.version >= version::PEER_OPINIONS);
         able.map(|(id, _)| *id).filter(|id| self.bus.is_reachable(*id)).collect()
     }
 

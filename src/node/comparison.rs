@@ -14,6 +14,7 @@ use futures::future::join_all;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use slotcast_base::id::{GroupId, MemberId, NodeId};
+use slotcast_base::version;
 use slotcast_cluster::Cluster;
 use slotcast_net::bus::call::{Lane, Peer};
 use slotcast_raft::group::Group;
@@ -27,8 +28,6 @@ use crate::node::hosted::Hosted;
 
 /// The bus's service number.
 const COMPARISON_SERVICE: u8 = 9;
-/// Nodes answer since this [version](slotcast_base::version).
-const SINCE: u16 = 5;
 /// Between two comparisons, and the time for an answer.
 const ROUND: Duration = Duration::from_secs(2);
 /// A shard without writes is sampled once in so many periods, or in a period for each fourth shard if that is more.
@@ -79,7 +78,7 @@ pub async fn compare(cluster: &Cluster, hosted: &Hosted) {
     let mut judge = Judge { cluster, replicas, applied: BTreeMap::new(), undecided: BTreeMap::new() };
     loop {
         sleep_until(cluster.bus().tick(ROUND)).await;
-        if cluster.view().load().topology.version >= SINCE {
+        if cluster.view().load().topology.version >= version::REPLICA_COMPARISON {
             judge.round().await;
         }
     }

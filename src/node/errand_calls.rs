@@ -28,8 +28,6 @@ use crate::server::forwarded::limits::patience;
 const ERRAND_SERVICE: u8 = 12;
 const PART_SERVICE: u8 = 13;
 const COUNTED_SERVICE: u8 = 15;
-/// Leaders serve the last of them since this [version](slotcast_base::version).
-pub const COUNTED_SINCE: u16 = 7;
 /// Begins the refusal of an outdated count, and no outcome.
 const OUTDATED: u8 = u8::MAX;
 /// Bytes of a part. The log's entries travel between two.

@@ -13,6 +13,7 @@ use futures::future::{AbortHandle, abortable, select};
 use futures::stream::{FuturesUnordered, StreamExt};
 use slotcast_base::id::GroupId;
 use slotcast_base::time::Alarm;
+use slotcast_base::version;
 use slotcast_cluster::draining;
 use slotcast_event_loop::behind_clients;
 use slotcast_keyspace::Keyspace;
@@ -21,11 +22,10 @@ use slotcast_net::bus::call::{Lane, Peer};
 use slotcast_shard::blocking::tickets::Tickets;
 use slotcast_shard::forwarding::errand::Errand;
 use slotcast_shard::forwarding::outbound::{Message, Outbound};
-use slotcast_shard::forwarding::queue_update::QUEUES_SINCE;
 use slotcast_shard::forwarding::tag::QUESTIONS;
 use tokio::time::{Instant, sleep};
 
-use crate::node::errand_calls::{self, COUNTED_SINCE, Call, PART_BYTES};
+use crate::node::errand_calls::{self, Call, PART_BYTES};
 use crate::node::hosted::Hosted;
 use crate::server::Server;
 
@@ -55,7 +55,8 @@ pub async fn send(server: Arc<Server>, hosted: Hosted, bus: Bus) {
     let Some(mut routes) = server.routes.clone() else { return };
     let (empty, mut carriers) = (Arc::new(Keyspace::new()), FuturesUnordered::new());
     let mut carried = Vec::<(Arc<Outbound>, Arc<Tickets>, AbortHandle)>::new();
-    let has_queues = || server.context.view().is_some_and(|view| view.topology.version >= QUEUES_SINCE);
+    let has_queues =
+        || server.context.view().is_some_and(|view| view.topology.version >= version::SHARED_WAIT_QUEUES);
     while let Some(view) = server.context.view() {
         let before = server.stand_ins.load_full();
         if !before.keys().eq(view.topology.shards.keys()) {
@@ -111,7 +112,7 @@ async fn carry(server: &Arc<Server>, bus: &Bus, shard: GroupId, outbound: Arc<Ou
         if let Some(leader) = leader.filter(|_| !is_held) {
             for message in outbound.messages(server.fence.last_client()) {
                 let has_writes = message.numbers.first().is_some_and(|number| *number < QUESTIONS);
-                let is_counted = has_writes && view.topology.version >= COUNTED_SINCE;
+                let is_counted = has_writes && view.topology.version >= version::FENCED_FORWARDING;
                 let absences = is_counted.then(|| (absences.load(Relaxed), &absences));
                 let call = Call { leader, lane: lane_of(&message), absences };
                 calls.push(call.make(server, bus, message.bytes).map(|answer| (message.numbers, answer)));

@@ -16,8 +16,6 @@ use crate::server::admin::readiness;
 
 /// The bus's service number.
 const OPINION_SERVICE: u8 = 54;
-/// Nodes serve it since this [version](slotcast_base::version).
-pub const SINCE: u16 = 7;
 /// For an answer.
 const PATIENCE: Duration = Duration::from_secs(1);
 

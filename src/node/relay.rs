@@ -20,6 +20,7 @@ use futures::future::join;
 use futures::stream::{FuturesUnordered, StreamExt};
 use slotcast_base::id::NodeId;
 use slotcast_base::metrics::Metrics;
+use slotcast_base::version;
 use slotcast_net::bus::Bus;
 use slotcast_net::bus::call::{Lane, Peer};
 use slotcast_session::pubsub::message::Message;
@@ -28,7 +29,7 @@ use tokio::runtime::Builder;
 use tokio::time::Instant;
 
 use crate::node::cluster_task::ClusterTask;
-use crate::node::relay::header::{STREAM_SINCE, UNNUMBERED_SERVICE};
+use crate::node::relay::header::UNNUMBERED_SERVICE;
 use crate::node::relay::sending::{Batch, Stream};
 use crate::server::push::backlog::Receiver;
 use crate::server::push::publisher::{Messages, Outgoing, Publisher, STANDALONE_ONLY, To, Traffic};
@@ -70,7 +71,7 @@ async fn carry(mut outgoing: Receiver<Outgoing>, bus: Bus, view: Arc<ArcSwap<Vie
         let (view, has_lost) = (view.load_full(), outgoing.take_loss());
         streams.retain(|id, _| view.topology.nodes.contains_key(id));
         for (id, batch) in addressed(&view, &taken) {
-            if view.topology.version >= STREAM_SINCE {
+            if view.topology.version >= version::NUMBERED_PUBSUB {
                 let stream = streams.entry(id).or_insert_with(|| Stream::open(bus.clone(), metrics.clone()));
                 let notice = has_lost.then(|| Batch::notice(batch.peer, Instant::now()));
                 let is_wanted = !batch.messages.is_empty() || !batch.receipts.is_empty();

@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use slotcast_base::id::NodeId;
+use slotcast_base::version;
 use slotcast_cluster::standing::Inspector;
 use slotcast_net::bus::Bus;
 use slotcast_topology::change::Change;
-use slotcast_topology::standalone::MASTER_SINCE;
 use slotcast_topology::view::View;
 use tokio::time::{Instant, timeout_at};
 use tracing::info;
@@ -30,7 +30,7 @@ pub async fn keep(server: Arc<Server>, bus: Bus, inspector: Inspector) -> Option
     loop {
         let view = server.context.view()?;
         let topology = &view.topology;
-        let is_due = topology.version >= MASTER_SINCE
+        let is_due = topology.version >= version::SENTINEL_MASTER
             && topology.nodes.values().any(|node| !node.standalone.sentinel.are_none())
             && inspector.leads_metadata();
         let since = outdone_since.take();

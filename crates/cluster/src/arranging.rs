@@ -7,12 +7,13 @@ use std::time::Duration;
 use futures::future::join_all;
 use slotcast_base::id::{GroupId, NodeId};
 use slotcast_base::time::Clock;
+use slotcast_base::version;
 use slotcast_net::bus::call::Peer;
-use slotcast_topology::arrangement::{SINCE, Wish};
+use slotcast_topology::arrangement::Wish;
 use slotcast_topology::capacity::Sizes;
 use slotcast_topology::change::Change;
 use slotcast_topology::health::placement::sizes;
-use slotcast_topology::{Node, Shape, StandalonePorts, Topology, planning};
+use slotcast_topology::{Node, Shape, Topology, planning};
 use tokio::time::{Instant, sleep};
 
 use crate::Cluster;
@@ -117,14 +118,14 @@ fn next(
     clock: Clock,
     shape: Shape,
 ) -> Option<Change> {
-    if topology.shape.is_none() && topology.version >= SINCE && !topology.shards.is_empty() {
+    if topology.shape.is_none() && topology.version >= version::ARRANGEMENTS && !topology.shards.is_empty() {
         let Shape { shards, copies } = shape;
         return Some(Change::Reshape(Wish { shards: Some(shards), copies: Some(copies), ..Wish::default() }));
     }
     // A node names its standalone ports a moment after it has joined. Until then an undivided cluster would look free to be divided.
     let is_unnamed =
         |node: &Node| node.standalone.are_none() && !identity.location.now().0.standalone.are_none();
-    if topology.version >= StandalonePorts::SINCE
+    if topology.version >= version::STANDALONE_PORTS
         && topology.nodes.get(&identity.site.me).is_some_and(is_unnamed)
     {
         return None;

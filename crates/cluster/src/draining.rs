@@ -10,6 +10,7 @@ use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::join_all;
 use slotcast_base::id::{GroupId, NodeId};
+use slotcast_base::version;
 use slotcast_net::bus::Bus;
 use slotcast_net::bus::call::{Lane, Peer};
 use slotcast_topology::Topology;
@@ -17,8 +18,6 @@ use tokio::time::Instant;
 
 /// The bus's service number. The question is a shard's id; an empty answer means that nobody waits.
 const DRAIN_SERVICE: u8 = 17;
-/// Nodes answer it since this [version](slotcast_base::version).
-const SINCE: u16 = 6;
 /// The replica stays so long in any case, for requests that were routed to it and are not submitted yet.
 const MIN_DRAIN: Duration = Duration::from_secs(1);
 /// It goes after so long whoever waits: those writes end as UNCERTAIN.
@@ -52,7 +51,7 @@ impl Draining {
     /// Whether the group has to keep its members for now.
     pub async fn goes_on(&self, topology: &Topology, group: GroupId, bus: &Bus) -> bool {
         let lasted = self.0.map_or(MAX_DRAIN, |(_, since)| since.elapsed());
-        if !(MIN_DRAIN..MAX_DRAIN).contains(&lasted) || topology.version < SINCE {
+        if !(MIN_DRAIN..MAX_DRAIN).contains(&lasted) || topology.version < version::REPLICA_DRAINING {
             return lasted < MIN_DRAIN;
         }
         let (question, mut calls) = (Bytes::copy_from_slice(&group.0.to_le_bytes()), Vec::new());

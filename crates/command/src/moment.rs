@@ -6,12 +6,13 @@
 //! most commands, which matters to those that record a time, as XCLAIM does.
 
 use slotcast_base::time::Millis;
+use slotcast_base::version;
 use slotcast_keyspace::locked::Locked;
 use slotcast_wire::args::Args;
 use slotcast_wire::number::parse_i64;
 
 use crate::argument::is_word;
-use crate::hash::field_list::{Grammar, HGETEX, HSETEX, TRAILING_SINCE};
+use crate::hash::field_list::{Grammar, HGETEX, HSETEX};
 use crate::spec::Command;
 
 /// The slots must be locked at time 0, at which no key has expired.
@@ -37,8 +38,9 @@ fn overwrites(command: &Command, args: Args<'_>) -> bool {
 
 /// The time of day that a command sets as a deadline.
 fn deadline_set(command: &Command, args: Args<'_>) -> Option<Millis> {
-    let around_fields =
-        |grammar: Grammar| grammar.split(args, TRAILING_SINCE)?.options.into_iter().find_map(deadline_among);
+    let around_fields = |grammar: Grammar| {
+        grammar.split(args, version::TRAILING_HASH_OPTIONS)?.options.into_iter().find_map(deadline_among)
+    };
     match command.name {
         "pexpireat" | "hpexpireat" => scaled(args.get(2)?, 1),
         "expireat" | "hexpireat" => scaled(args.get(2)?, 1000),

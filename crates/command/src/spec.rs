@@ -3,6 +3,7 @@
 //! Rows are constants, written with a builder that reads like the table in Redis's documentation. A row doesn't
 //! know who looks it up.
 
+use slotcast_base::version;
 use slotcast_keyspace::event::{Class, Event};
 use slotcast_keyspace::locked::Locked;
 use slotcast_keyspace::rdb::payload::is_of_module;
@@ -498,13 +499,13 @@ impl Command {
     #[cold]
     pub fn version_of(&self, args: Args<'_>) -> u16 {
         if vacancy::version_position(args).is_some_and(|at| vacancy::is_confirmed(args.at(at))) {
-            return vacancy::SINCE;
+            return version::CONFIRMED_VACANCIES;
         }
         if matches!(self.name, "restore" | "restore-asking") && is_of_module(args.at(3)) {
-            return 6;
+            return version::MODULE_PAYLOADS;
         }
         let compares = || args.from(3).iter().any(|word| Comparison::named(word).is_some());
-        if self.name == "set" && compares() { 2 } else { self.version }
+        if self.name == "set" && compares() { version::SET_COMPARISONS } else { self.version }
     }
 
     /// Indices of the arguments that are keys. `NoKeys` if the arguments contradict the specification (a number of

@@ -7,9 +7,6 @@ use slotcast_wire::args::Args;
 
 use crate::argument::is_word;
 
-/// Nodes know such versions since this [version](slotcast_base::version).
-pub const SINCE: u16 = 6;
-
 const ABSENT: &[u8; 8] = b"-absent-";
 const VACANT: &[u8; 8] = b"-vacant-";
 

@@ -4,7 +4,7 @@
 //! nothing else in the crate changes a record.
 
 use slotcast_base::time::Millis;
-use slotcast_base::version::FIRST;
+use slotcast_base::version;
 use slotcast_wire::slot::SLOTS;
 use smallvec::SmallVec;
 
@@ -147,7 +147,8 @@ impl Locked<'_> {
     /// The same, but for the event; returns what the change was.
     pub(super) fn take_out(&mut self, key: &[u8], change: Change) -> Option<(Record, Change)> {
         let hash = self.keyspace().hash(key);
-        let (keyspace, now, by_wish) = (self.keyspace(), self.now(), self.rules > FIRST);
+        let (keyspace, now, by_wish) =
+            (self.keyspace(), self.now(), self.rules >= version::REMOVALS_BY_INTENT);
         let (slot_number, slot) = self.slot_mut(key, Touch::Replace)?;
         let (before, absent_before) = (slot.table_memory(), slot.versions().1);
         let record = slot.remove(hash, key, |key| keyspace.hash(key));
@@ -307,7 +308,7 @@ impl Locked<'_> {
 
     /// The same for those within these ranges, each given by its first and last slot.
     pub fn flush_ranges(&mut self, ranges: &[(u16, u16)]) {
-        let (keyspace, counts_all) = (self.keyspace(), self.rules > FIRST);
+        let (keyspace, counts_all) = (self.keyspace(), self.rules >= version::REMOVALS_BY_INTENT);
         // Nobody else changes the totals of a single node's database while all its slots are held.
         let is_all = self.execution == Execution::Alone && self.holds_everything() && ranges == ALL_SLOTS;
         let (mut gone, mut rubbish) =

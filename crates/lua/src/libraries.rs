@@ -9,6 +9,7 @@ use std::sync::{Arc, OnceLock};
 
 use foldhash::HashMap;
 use parking_lot::Mutex;
+use slotcast_base::version;
 use slotcast_wire::inline;
 
 use crate::engine::interpreter::functions_of;
@@ -17,10 +18,6 @@ use crate::logged;
 use crate::program::Function;
 use crate::sources::{Sha, sha_of};
 
-/// The first version of log entries in which libraries and scripts are accepted as by Redis 7.4.
-pub const SINCE: u16 = 5;
-/// The first version of log entries in which a library's text may use `server` and Valkey's constants.
-pub const VALKEY_SINCE: u16 = 7;
 /// Bytes of all libraries; beyond it none is loaded.
 const MAX_BYTES: usize = 64 << 20;
 
@@ -40,7 +37,7 @@ pub struct Library {
 }
 
 impl Library {
-    /// What it registers for an entry of a version before [`SINCE`]; nothing if those refuse it.
+    /// What it registers for an entry of a version before [`version::LUA_7_4_LOADING`]; nothing if those refuse it.
     pub fn logged(&self) -> &[Function] {
         self.logged.get_or_init(|| {
             let name = logged::metadata::name_of(&self.text);
@@ -48,11 +45,11 @@ impl Library {
         })
     }
 
-    /// The first version, from [`SINCE`] on, whose FUNCTION RESTORE takes it.
+    /// The first version, from [`version::LUA_7_4_LOADING`] on, whose FUNCTION RESTORE takes it.
     pub fn restorable_since(&self) -> u16 {
         match self.dialect {
-            Dialect::Redis => SINCE,
-            Dialect::Valkey => VALKEY_SINCE,
+            Dialect::Redis => version::LUA_7_4_LOADING,
+            Dialect::Valkey => version::VALKEY_LIBRARIES,
         }
     }
 
@@ -67,14 +64,14 @@ impl Library {
         }
     }
 
-    /// As a version from [`SINCE`] on accepts it.
+    /// As a version from [`version::LUA_7_4_LOADING`] on accepts it.
     fn of_entry(name: String, text: &[u8], rules: u16) -> Result<Library, String> {
-        let allowed = if rules < VALKEY_SINCE { Dialect::Redis } else { Dialect::Valkey };
+        let allowed = if rules < version::VALKEY_LIBRARIES { Dialect::Redis } else { Dialect::Valkey };
         let (functions, dialect) = functions_of(text, allowed)?;
         Ok(Library::new(name, text, functions, dialect))
     }
 
-    /// As a version before [`SINCE`] accepts it.
+    /// As a version before [`version::LUA_7_4_LOADING`] accepts it.
     fn of_old_entry(text: &[u8]) -> Result<Library, String> {
         let name = logged::metadata::name_of(text)?;
         let logged = logged::interpreter::functions_of(&sha_of(text).into(), text)?;
@@ -142,7 +139,7 @@ impl Known {
 enum Clash {
     /// They have been together before.
     Never,
-    /// The same name in an entry of a version before [`SINCE`].
+    /// The same name in an entry of a version before [`version::LUA_7_4_LOADING`].
     Logged,
     Same,
     InAnyCase,
@@ -174,7 +171,7 @@ impl Libraries {
 
     /// FUNCTION LOAD by the rules of a version; the library's name. `Err`: what is wrong with it, for the client.
     pub fn accept(&self, text: &[u8], replace: bool, rules: u16) -> Result<String, String> {
-        if rules < SINCE {
+        if rules < version::LUA_7_4_LOADING {
             return self.insert(Library::of_old_entry(text)?, replace, Clash::Logged);
         }
         let name = name_of(text)?;
@@ -190,7 +187,7 @@ impl Libraries {
             next.0.lock().change().clone_from(&self.0.lock().libraries);
         }
         for text in texts {
-            if rules < SINCE {
+            if rules < version::LUA_7_4_LOADING {
                 next.accept(text, replace, rules)?;
             } else {
                 next.insert(Library::stored(text, rules)?, replace, Clash::Same)?;
@@ -221,7 +218,7 @@ impl Libraries {
         as_registered.get(function).or_else(|| in_lower_case.get(&*function.to_ascii_lowercase())).cloned()
     }
 
-    /// The same for an entry of a version before [`SINCE`], where case matters; the position is in [`Library::logged`].
+    /// The same for an entry of a version before [`version::LUA_7_4_LOADING`], where case matters; the position is in [`Library::logged`].
     pub fn find_logged(&self, function: &[u8]) -> Option<(Arc<Library>, usize)> {
         self.0.lock().libraries.values().find_map(|library| {
             let at = library.logged().iter().position(|known| known.name.as_bytes() == function)?;

@@ -5,6 +5,7 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
+use slotcast_base::version;
 use slotcast_keyspace::brief_wait::BriefWait;
 use slotcast_keyspace::effect::Change;
 use slotcast_keyspace::journal::entry::Entry;
@@ -19,10 +20,7 @@ use tokio::sync::oneshot;
 
 use crate::Shard;
 use crate::asker::{Asker, Occasion, PieceReply};
-use crate::log::proposal::{
-    EVICT_UNCHANGED_SINCE, PREAMBLE_SINCE, put_evict, put_evict_unchanged, put_evict_up_to, put_expire,
-    put_selection,
-};
+use crate::log::proposal::{put_evict, put_evict_unchanged, put_evict_up_to, put_expire, put_selection};
 
 impl Shard {
     /// Removes keys, at once or through the log; then the answer says when that is over.
@@ -56,10 +54,10 @@ impl Shard {
         }
         match victims.is_empty() {
             true => {}
-            false if proposer.version() >= PREAMBLE_SINCE => {
+            false if proposer.version() >= version::PREAMBLES => {
                 put_evict_up_to(victims.iter().map(|victim| (&*victim.key, victim.version)), &mut units);
             }
-            false if proposer.version() >= EVICT_UNCHANGED_SINCE => {
+            false if proposer.version() >= version::EVICT_UNCHANGED => {
                 put_evict_unchanged(victims.iter().map(|victim| (&*victim.key, victim.version)), &mut units);
             }
             false => put_evict(&Vec::from_iter(victims.iter().map(|victim| &victim.key)), &mut units),

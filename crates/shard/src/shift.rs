@@ -6,18 +6,19 @@
 use std::sync::Arc;
 
 use slotcast_base::log_clock::{LogTime, Setback, Shift};
+use slotcast_base::version;
 use slotcast_keyspace::effect::Nobody;
 use slotcast_keyspace::journal::entry::Entry;
 use slotcast_keyspace::journal::unit::{commit, note};
 use slotcast_keyspace::locked::{Locked, Needs};
 
 use crate::Shard;
-use crate::log::proposal::{SHIFT_SINCE, put_shift};
+use crate::log::proposal::put_shift;
 
 impl Shard {
     /// On a leader: the shift that is due. No slots may come or go before it: their deadlines are of another time.
     pub fn due_shift(&self) -> Option<Shift> {
-        self.proposer().filter(|proposer| proposer.version() >= SHIFT_SINCE)?;
+        self.proposer().filter(|proposer| proposer.version() >= version::CLOCK_SHIFTS)?;
         self.stamp.clock.wanted_shift()
     }
 

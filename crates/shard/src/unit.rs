@@ -1,7 +1,7 @@
 //! Executing one unit on a keyspace: the one function that runs in single-node mode, on the leader and on every
 //! follower alike.
 
-use slotcast_base::version::understood;
+use slotcast_base::version::{self, understood};
 use slotcast_command::execute::{execute, note_misses};
 use slotcast_command::keys::scan::walked;
 use slotcast_command::needs::{needs, union_of};
@@ -22,10 +22,6 @@ use crate::asker::{Asker, Held, Occasion};
 use crate::forwarding::kept::MAX_SPARE;
 use crate::reply_size::estimate;
 use crate::stopwatch::Stopwatch;
-
-/// Since this [version](slotcast_base::version) each request of a transaction has its own random sequence. So its reads change
-/// nothing for its writes, and are executed only where they are answered.
-const APART_SINCE: u16 = 5;
 
 /// Where the random sequence of a transaction's request begins.
 pub fn seed_of(transaction: u64, nth: usize) -> u64 {
@@ -144,7 +140,7 @@ impl Shard {
         }
         let start = reply.mark();
         let mut ends = Vec::with_capacity(requests.len());
-        let are_apart = occasion.rules >= APART_SINCE;
+        let are_apart = occasion.rules >= version::SEED_PER_REQUEST;
         let mut is_answered = occasion.index.is_none() || occasion.asker.author.is_some();
         for (nth, (command, args)) in requests.iter().enumerate() {
             if are_apart {

@@ -19,8 +19,6 @@ pub const MAX_ACCOUNTS: usize = 10_000;
 pub const MAX_BYTES: usize = 8 << 20;
 /// Entries of all [`Account::filed`] together. Beyond it no further node confirms its file, and only ACL LOAD applies its edits.
 const MAX_FILED: usize = 100_000;
-/// The version from which changes have a [`Filing`].
-pub const FILED_SINCE: u16 = 6;
 
 /// See the module's documentation.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -82,7 +80,7 @@ pub struct AccountsChange {
     pub made: BTreeSet<String>,
     /// Names that no change has to speak of any more.
     pub forget: BTreeSet<String>,
-    /// `None`: it is ACL SETUSER or DELUSER, or of a version before [`FILED_SINCE`].
+    /// `None`: it is ACL SETUSER or DELUSER, or of a version before [`slotcast_base::version::ACL_FILINGS`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub filing: Option<Filing>,
 }

@@ -12,8 +12,8 @@ use std::net::SocketAddr;
 use serde::{Deserialize, Serialize};
 use slotcast_base::id::{GroupId, MemberId, NodeId};
 use slotcast_base::time::Millis;
+use slotcast_base::version;
 
-use crate::migrations::survey;
 use crate::{Founder, Shard, Topology};
 
 /// More ids than a cluster ever hands out.
@@ -114,7 +114,7 @@ impl Topology {
         origin.clusters.insert(parting.from);
         origin.since = parting.now.max(self.epoch + 1);
         alone.migrations.begin_anew(self.shards.keys().copied(), origin.since);
-        if alone.nodes.values().all(|node| node.version >= survey::SINCE) {
+        if alone.nodes.values().all(|node| node.version >= version::MIGRATION_SURVEYS) {
             let silent = alone.shards.iter().filter(|(_, shard)| !survivors.contains_key(&shard.home));
             alone.migrations.begin_survey(silent.map(|(group, _)| *group), &self.slots);
         }

@@ -8,12 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use slotcast_base::id::{GroupId, MemberId, NodeId};
 use slotcast_base::time::Millis;
+use slotcast_base::version;
 
 use crate::migrations::Wanted;
 use crate::{Founder, Shape, Shard, Topology};
 
-/// Nodes know arrangements since this [version](slotcast_base::version).
-pub const SINCE: u16 = 2;
 /// Shards of a cluster, at most; a wish for more is refused.
 pub const MAX_SHARDS: usize = 1024;
 /// Copies of a shard, likewise.
@@ -159,7 +158,7 @@ impl Topology {
     /// `silent` for long, if there is another; of the others the oldest do, so that one that had to begin anew gives its vote to one
     /// that has everything. They spread over the zones, and are three if only so they survive the loss of any zone.
     pub fn meta_voters(&self, silent: &BTreeSet<NodeId>) -> BTreeSet<MemberId> {
-        if self.version < SINCE {
+        if self.version < version::ARRANGEMENTS {
             return self.meta.values().copied().collect();
         }
         let staying = self.meta.iter().filter(|(id, _)| !self.removed.contains(id) && self.is_at_home(**id));

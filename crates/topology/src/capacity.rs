@@ -10,11 +10,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use slotcast_base::id::{GroupId, NodeId};
+use slotcast_base::version;
 
 use crate::Topology;
 
-/// Nodes keep [`Reservation`]s since this [version](slotcast_base::version).
-const RESERVATIONS_SINCE: u16 = 7;
 /// A full cache hovers around its limit, and may be this many percent of it.
 const FULL_PERCENT: u64 = 105;
 /// A replica counts for eviction only once it has arrived. A cache holds up to this many percent of its limit meanwhile: enough for
@@ -176,7 +175,7 @@ impl Capacity {
         Capacity {
             sizes,
             held: holdings(topology),
-            may_reserve: topology.version >= RESERVATIONS_SINCE && !now.spares_keys,
+            may_reserve: topology.version >= version::MEMORY_RESERVATIONS && !now.spares_keys,
             waits: Waits::new(),
             reservations: BTreeMap::new(),
         }

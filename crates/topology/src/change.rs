@@ -6,15 +6,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use slotcast_base::id::{GroupId, MemberId, NodeId, TransferId};
 use slotcast_base::time::Millis;
-use slotcast_base::version::FIRST;
+use slotcast_base::version::{self, FIRST};
 
-use crate::accounts::{AccountsChange, FILED_SINCE};
-use crate::arrangement::{self, Arrangement, Wish};
-use crate::migrations::survey::{self, Holdings};
-use crate::migrations::{self, Ranges, Wanted};
+use crate::accounts::AccountsChange;
+use crate::arrangement::{Arrangement, Wish};
+use crate::migrations::survey::Holdings;
+use crate::migrations::{Ranges, Wanted};
 use crate::skips::{self, Skip};
 use crate::slot_map::SlotMap;
-use crate::{Founder, Leadership, Node, Shard, Topology, regions, revival, standalone};
+use crate::{Founder, Leadership, Node, Shard, Topology};
 
 /// One change, as it goes through the metadata group's log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -57,7 +57,7 @@ pub enum Change {
         /// The member that has stopped.
         member: MemberId,
     },
-    /// A shard that has lost most of its copies goes on from one that is left (see [`revival`]).
+    /// A shard that has lost most of its copies goes on from one that is left (see [`revival`](crate::revival)).
     Revive {
         /// Which shard.
         shard: GroupId,
@@ -125,7 +125,7 @@ pub enum Change {
         /// When somebody said so.
         now: Millis,
     },
-    /// A shard's leader answers a [`survey`].
+    /// A shard's leader answers a [`survey`](crate::migrations::survey).
     Surveyed {
         /// Which shard.
         shard: GroupId,
@@ -185,21 +185,21 @@ impl Change {
             | Change::Renew { .. }
             | Change::Home { .. }
             | Change::Lead { .. } => FIRST,
-            Change::Accounts(AccountsChange { filing: Some(_), .. }) => FILED_SINCE,
-            Change::Accounts(_) => 2,
+            Change::Accounts(AccountsChange { filing: Some(_), .. }) => version::ACL_FILINGS,
+            Change::Accounts(_) => version::SHARED_USERS,
             // Only the node that says so is there yet, and regions were known to all who come.
             Change::Inherit(_) => FIRST,
-            Change::Promote { .. } => regions::SINCE,
-            Change::Revive { .. } => revival::SINCE,
-            Change::Skip(_) => skips::SINCE,
-            Change::NameMaster { .. } => standalone::MASTER_SINCE,
-            Change::KeyspaceEvents { .. } => Topology::EVENTS_SINCE,
-            Change::Surveyed { .. } => survey::SINCE,
+            Change::Promote { .. } => version::REGIONS,
+            Change::Revive { .. } => version::SHARD_REVIVAL,
+            Change::Skip(_) => version::ENTRY_SKIPS,
+            Change::NameMaster { .. } => version::SENTINEL_MASTER,
+            Change::KeyspaceEvents { .. } => version::SHARED_KEYSPACE_EVENTS,
+            Change::Surveyed { .. } => version::MIGRATION_SURVEYS,
             Change::Reshape(_) | Change::Arrange(_) | Change::Spared { .. } | Change::Forget { .. } => {
-                arrangement::SINCE
+                version::ARRANGEMENTS
             }
             Change::Migrate { .. } | Change::Migrated { .. } | Change::CancelMigrations { .. } => {
-                migrations::SINCE
+                version::SLOT_MIGRATIONS
             }
         }
     }

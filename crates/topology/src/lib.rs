@@ -37,7 +37,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use slotcast_base::id::{GroupId, MemberId, NodeId};
-use slotcast_base::version::first;
+use slotcast_base::version::{self, first};
 
 use crate::accounts::Accounts;
 use crate::migrations::Migrations;
@@ -84,10 +84,10 @@ pub struct Topology {
     /// Entries of shards' logs that no replica applies. The newest last.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub skips: Vec<Skip>,
-    /// The node that Sentinels name for as long as it serves. Recorded since [`standalone::MASTER_SINCE`].
+    /// The node that Sentinels name for as long as it serves. Recorded since [`version::SENTINEL_MASTER`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sentinel_master: Option<NodeId>,
-    /// The `notify-keyspace-events` that clients have set for the cluster. Recorded since [`Topology::EVENTS_SINCE`].
+    /// The `notify-keyspace-events` that clients have set for the cluster. Recorded since [`version::SHARED_KEYSPACE_EVENTS`].
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub keyspace_events: String,
 }
@@ -106,7 +106,7 @@ pub struct Shape {
 pub struct Node {
     /// Address or name that clients reach it at.
     pub host: String,
-    /// A further name for clients (`cluster-announce-hostname`); empty: none. Named only since [`Node::HOSTNAME_SINCE`].
+    /// A further name for clients (`cluster-announce-hostname`); empty: none. Named only since [`version::HOSTNAMES`].
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub hostname: String,
     /// DNS caches may still have another address for its name (see [`stale_names`]).
@@ -117,16 +117,16 @@ pub struct Node {
     /// Port that clients with TLS reach it at; 0: none.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub tls_port: u16,
-    /// Ports where clients read its copies, and see it as a replica (`replica-port`). Named only since [`Ports::SINCE`].
+    /// Ports where clients read its copies, and see it as a replica (`replica-port`). Named only since [`version::REPLICA_PORTS`].
     #[serde(default, skip_serializing_if = "Ports::are_none")]
     pub replica_ports: Ports,
-    /// Ports for clients that know no clusters. Named only since [`StandalonePorts::SINCE`].
+    /// Ports for clients that know no clusters. Named only since [`version::STANDALONE_PORTS`].
     #[serde(default, skip_serializing_if = "StandalonePorts::are_none")]
     pub standalone: StandalonePorts,
-    /// Where it stands, as `cluster-region` says (see [`regions`]); empty: at home. Named only since [`regions::SINCE`].
+    /// Where it stands, as `cluster-region` says (see [`regions`]); empty: at home. Named only since [`version::REGIONS`].
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub region: String,
-    /// Its `availability-zone`; empty: none. Named only since [`Node::ZONE_SINCE`].
+    /// Its `availability-zone`; empty: none. Named only since [`version::ZONES`].
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub zone: String,
     /// Where other nodes reach it (`ip:port`).
@@ -148,9 +148,6 @@ pub struct Ports {
 }
 
 impl Ports {
-    /// Earlier versions know one kind of ports only, and would lose the others from their snapshots.
-    pub const SINCE: u16 = 2;
-
     /// The port for a client that speaks TLS, or doesn't. As in Redis it is 0 if there is none of that kind: a client must
     /// not be sent to where it isn't understood.
     pub fn of(self, tls: bool) -> u16 {
@@ -173,9 +170,6 @@ pub struct StandalonePorts {
 }
 
 impl StandalonePorts {
-    /// Earlier versions would lose them from their snapshots.
-    pub const SINCE: u16 = 5;
-
     /// Whether there is no standalone port, and so no Sentinel port either.
     pub fn are_none(&self) -> bool {
         self.data.are_none()
@@ -201,9 +195,6 @@ fn is_zero(port: &u16) -> bool {
 }
 
 impl Topology {
-    /// Earlier versions would lose `keyspace_events` from their snapshots.
-    pub const EVENTS_SINCE: u16 = 7;
-
     /// The only shard, while there is no other: then any keys can be used together, and there are several databases.
     pub fn undivided(&self) -> Option<GroupId> {
         self.shards.keys().next().copied().filter(|_| self.shards.len() == 1)
@@ -211,17 +202,10 @@ impl Topology {
 }
 
 impl Node {
-    /// Earlier versions would lose `hostname` from their snapshots.
-    pub const HOSTNAME_SINCE: u16 = 5;
-    /// Earlier versions would lose `zone` from their snapshots, and form a cluster without regard to it.
-    pub const ZONE_SINCE: u16 = 6;
-    /// Earlier versions would lose `name_is_stale` from their snapshots.
-    pub const STALE_NAME_SINCE: u16 = 6;
-
     /// As a topology of this version records it. A node names its zone before it knows its cluster's version.
     pub fn recorded_in(&self, version: u16) -> Node {
-        let zone = if version >= Self::ZONE_SINCE { self.zone.clone() } else { String::new() };
-        Node { zone, name_is_stale: self.name_is_stale && version >= Self::STALE_NAME_SINCE, ..self.clone() }
+        let zone = if version >= version::ZONES { self.zone.clone() } else { String::new() };
+        Node { zone, name_is_stale: self.name_is_stale && version >= version::STALE_NAMES, ..self.clone() }
     }
 
     /// Its host name, if it has one.

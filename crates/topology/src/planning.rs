@@ -22,8 +22,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use slotcast_base::id::{GroupId, NodeId};
 use slotcast_base::time::Millis;
+use slotcast_base::version;
 
-use crate::arrangement::{Arrangement, MAX_SHARDS, SINCE};
+use crate::arrangement::{Arrangement, MAX_SHARDS};
 use crate::capacity::{Capacity, Reservation, Sizes, Wait, Waits};
 use crate::change::Change;
 use crate::division::Case;
@@ -70,7 +71,9 @@ fn decide(
     capacity: &mut Capacity,
     now: Millis,
 ) -> Option<Change> {
-    let shape = topology.shape.filter(|_| topology.version >= SINCE && !topology.shards.is_empty())?;
+    let shape = topology
+        .shape
+        .filter(|_| topology.version >= version::ARRANGEMENTS && !topology.shards.is_empty())?;
     let mut case = Case { topology, silent, sizes, capacity, shape, staying: topology.at_home().count() };
     if case.staying == 0 {
         return None; // All have another region now: somebody has to promote one.
@@ -271,7 +274,7 @@ mod tests {
             region: String::new(),
             bus,
             incarnation: 1,
-            version: SINCE,
+            version: version::ARRANGEMENTS,
         }
     }
 

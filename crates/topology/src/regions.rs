@@ -16,9 +16,6 @@ use crate::arrangement::Placement;
 use crate::capacity::{Capacity, Need, Wait};
 use crate::{Node, Topology};
 
-/// Nodes know regions since this [version](slotcast_base::version).
-pub const SINCE: u16 = 2;
-
 impl Topology {
     /// Whether a node may lead and vote. One that names no region may, wherever home is.
     pub fn is_at_home(&self, id: NodeId) -> bool {
@@ -147,6 +144,8 @@ fn uneven(by_node: &BTreeMap<NodeId, BTreeSet<GroupId>>) -> Option<(NodeId, Node
 
 #[cfg(test)]
 mod tests {
+    use slotcast_base::version;
+
     use super::*;
     use crate::Shard;
     use crate::arrangement::Wish;
@@ -170,7 +169,7 @@ mod tests {
             region: region.into(),
             bus: ([127, 0, 0, 1], u16::from(n)).into(),
             incarnation: 1,
-            version: SINCE,
+            version: version::REGIONS,
         }
     }
 

@@ -10,9 +10,6 @@ use slotcast_base::id::{GroupId, MemberId, NodeId};
 use crate::alone::Survivor;
 use crate::{Founder, Shard, Topology};
 
-/// Nodes know heirs within a cluster since this [version](slotcast_base::version).
-pub const SINCE: u16 = 5;
-
 /// What a node says of its copies; `None`: that one has had a leader lately, or is still being opened.
 pub type Copies = BTreeMap<GroupId, Option<Survivor>>;
 

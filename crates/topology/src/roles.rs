@@ -7,12 +7,10 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use slotcast_base::id::{GroupId, NodeId};
+use slotcast_base::version;
 
 use crate::Shard;
 use crate::view::View;
-
-/// Nodes of earlier versions list every node as a master, and clients compare what different nodes say.
-const SINCE: u16 = 7;
 
 impl View {
     /// Whether a node is [listed](View::listed) for any shard.
@@ -24,7 +22,7 @@ impl View {
     pub fn followed(&self, node: NodeId) -> Option<NodeId> {
         // With a `replica-port`, clients know the node as a replica already.
         let has_replica_port = !self.topology.nodes.get(&node)?.replica_ports.are_none();
-        if self.topology.version < SINCE || has_replica_port || self.is_listed(node) {
+        if self.topology.version < version::REPLICA_ROLES || has_replica_port || self.is_listed(node) {
             return None;
         }
         let with_slots: BTreeSet<GroupId> =

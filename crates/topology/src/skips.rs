@@ -6,8 +6,6 @@
 use serde::{Deserialize, Serialize};
 use slotcast_base::id::GroupId;
 
-/// Nodes know skips since this [version](slotcast_base::version).
-pub const SINCE: u16 = 5;
 /// Skips that are remembered; the oldest goes when there are more.
 const MAX_SKIPS: usize = 1024;
 

@@ -3,12 +3,10 @@
 use std::collections::BTreeSet;
 
 use slotcast_base::id::{GroupId, NodeId};
+use slotcast_base::version;
 
 use crate::view::View;
 use crate::{Node, Topology};
-
-/// Earlier versions would lose [`Topology::sentinel_master`] from their snapshots.
-pub const MASTER_SINCE: u16 = 7;
 
 impl Topology {
     /// Records the Sentinels' master; whether that is news.
@@ -52,7 +50,7 @@ impl View {
         let topology = &self.topology;
         let Some((first, shard)) = topology.shards.first_key_value() else { return Vec::new() };
         // Nodes of earlier versions name the first shard's leader.
-        let preferred = if topology.version < MASTER_SINCE {
+        let preferred = if topology.version < version::SENTINEL_MASTER {
             [self.master(*first), None]
         } else {
             [topology.sentinel_master, Some(shard.home)]
@@ -108,7 +106,7 @@ mod tests {
                 region: String::new(),
                 bus: ([127, 0, 0, 1], u16::from(n)).into(),
                 incarnation: 1,
-                version: StandalonePorts::SINCE,
+                version: version::STANDALONE_PORTS,
             };
             (id(n), node)
         };
@@ -136,7 +134,7 @@ mod tests {
 
     #[test]
     fn the_recorded_master_stays_until_it_fails_or_stops_or_is_moved() {
-        let mut topology = Topology { version: MASTER_SINCE, ..topology(&[1, 2, 3]) };
+        let mut topology = Topology { version: version::SENTINEL_MASTER, ..topology(&[1, 2, 3]) };
         topology.apply(3, &Change::NameMaster { node: id(3), instead_of: None });
         topology.apply(4, &Change::NameMaster { node: id(2), instead_of: None });
         let view = View::new(id(2), topology.clone().into());

@@ -22,6 +22,7 @@ use futures::FutureExt;
 use parking_lot::Mutex;
 use slotcast_base::codec::{Malformed, read_u32, take};
 use slotcast_base::id::{GroupId, NodeId, TransferId};
+use slotcast_base::version;
 use slotcast_cluster::Cluster;
 use slotcast_config::Config;
 use slotcast_config::setting::EvictionPolicy;
@@ -30,7 +31,7 @@ use slotcast_raft::workers::{Strand, Workers};
 use slotcast_shard::Shard;
 use slotcast_shard::migration::departure::Departure;
 use slotcast_shard::migration::ownership::TransferState;
-use slotcast_shard::migration::transfer::{MORE_SINCE, Piece, TransferStep, read_step};
+use slotcast_shard::migration::transfer::{Piece, TransferStep, read_step};
 use slotcast_topology::Topology;
 use slotcast_topology::change::Change;
 use slotcast_topology::migrations::{Migration, Ranges, State, Wanted, each};
@@ -143,7 +144,9 @@ async fn noted<R: Send + 'static>(
 
 /// Tells which slots go over in many steps, in a cluster of this version.
 fn is_large(version: u16) -> impl Fn(&Shard, u16) -> bool + Copy + Send + 'static {
-    move |shard, slot| version >= MORE_SINCE && shard.keyspace.slot_exceeds(slot, LARGE_SLOT)
+    move |shard, slot| {
+        version >= version::LARGE_SLOT_TRANSFERS && shard.keyspace.slot_exceeds(slot, LARGE_SLOT)
+    }
 }
 
 /// The last transfer whose slots have gone over, if the topology does not say so yet.

@@ -7,9 +7,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use slotcast_base::id::GroupId;
+use slotcast_base::version;
 use slotcast_cluster::Cluster;
 use slotcast_shard::Shard;
-use slotcast_shard::migration::transfer::{RECONCILE_SINCE, TransferStep};
+use slotcast_shard::migration::transfer::TransferStep;
 use slotcast_topology::Topology;
 use slotcast_topology::change::Change;
 use slotcast_topology::migrations::survey::Holdings;
@@ -96,7 +97,8 @@ fn holdings(shard: &Shard, topology: &Topology) -> Holdings {
 
 /// Gives a shard the slots that the topology names, if its log contradicts that; whether it did.
 pub async fn reconcile(shard: &Shard, topology: &Topology) -> Result<bool, String> {
-    let is_possible = topology.version >= RECONCILE_SINCE && topology.shards.contains_key(&shard.id);
+    let is_possible =
+        topology.version >= version::SLOT_RECONCILIATION && topology.shards.contains_key(&shard.id);
     let Some(settled) = topology.migrations.settled(shard.id).filter(|_| is_possible) else {
         return Ok(false);
     };

@@ -3,12 +3,10 @@
 use slotcast_base::codec::{Malformed, put_short, read_short};
 use slotcast_base::time::Millis;
 
-/// The bus's service for calls that are bare messages, as they are sent before [`STREAM_SINCE`]. Nobody learns what becomes of them.
+/// The bus's service for calls that are bare messages, as they are sent before [`slotcast_base::version::NUMBERED_PUBSUB`]. Nobody learns what becomes of them.
 pub const UNNUMBERED_SERVICE: u8 = 3;
 /// The bus's service for calls that begin with a [`Header`].
 pub const STREAM_SERVICE: u8 = 30;
-/// The version from which all nodes serve that.
-pub const STREAM_SINCE: u16 = 6;
 
 /// The first byte of the answer to a batch that is delivered. Each message's number of receivers follows, unless the batch had come
 /// before. An empty answer asks for the batch again.

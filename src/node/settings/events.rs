@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use slotcast_topology::Topology;
+use slotcast_base::version;
 use slotcast_topology::change::Change;
 use slotcast_topology::view::View;
 use tokio::sync::Notify;
@@ -45,7 +45,7 @@ pub async fn record(server: Arc<Server>, peers: Arc<Peers>) -> Option<()> {
     let mut differed = Instant::now();
     loop {
         let view = server.context.view()?;
-        let is_pending = config.was_set(NAME) && view.topology.version >= Topology::EVENTS_SINCE;
+        let is_pending = config.was_set(NAME) && view.topology.version >= version::SHARED_KEYSPACE_EVENTS;
         let (_, events) = config.matching(&[NAME]).pop()?;
         let is_news = std::mem::replace(&mut recorded, view.topology.keyspace_events.clone()) != recorded;
         if is_pending && events != recorded {

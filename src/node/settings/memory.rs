@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use slotcast_base::version;
 use slotcast_config::{Config, machine};
 use slotcast_topology::health::report::Report;
 use slotcast_topology::health::settings::size;
@@ -12,7 +13,7 @@ use slotcast_topology::view::View;
 use tokio::time::{Instant, sleep};
 use tracing::warn;
 
-use crate::node::settings::peers::{POLL, Peers, SINCE};
+use crate::node::settings::peers::{POLL, Peers};
 use crate::server::Server;
 
 /// Between two looks while the node starts.
@@ -66,7 +67,11 @@ async fn settle(server: &Server, peers: &Peers, room: u64) -> Option<()> {
             wanted.bytes = wanted.bytes.min(room.max(configured.bytes));
         }
         let running = in_force(&wanted, &others, nodes, (needed.unwrap_or(u64::MAX), room));
-        let able = view.topology.nodes.iter().filter(|(id, node)| **id != view.me && node.version >= SINCE);
+        let able = view
+            .topology
+            .nodes
+            .iter()
+            .filter(|(id, node)| **id != view.me && node.version >= version::PEER_SETTINGS);
         let has_heard = reports.len() >= able.count() || others.iter().any(|other| other.is_settled);
         if has_heard && (needed.is_some() || running == wanted) || begun.elapsed() >= PATIENCE {
             apply(config, &running);

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::join_all;
 use slotcast_base::id::NodeId;
+use slotcast_base::version;
 use slotcast_net::bus::Bus;
 use slotcast_net::bus::call::{Lane, Peer};
 use slotcast_session::context::Context;
@@ -18,8 +19,6 @@ use crate::server::admin::settings_report::SettingsReport;
 
 /// The bus's service number.
 const SETTINGS_SERVICE: u8 = 23;
-/// The version from which nodes serve it.
-pub const SINCE: u16 = 6;
 /// For an answer, and between two questions while a node waits for the others to change.
 pub const POLL: Duration = Duration::from_secs(1);
 
@@ -62,7 +61,11 @@ impl Peers {
 
     /// The same of some of them.
     pub async fn ask_among(&self, view: &View, is_asked: impl Fn(NodeId) -> bool) -> Vec<Report> {
-        let others = view.topology.nodes.iter().filter(|(id, node)| is_asked(**id) && node.version >= SINCE);
+        let others = view
+            .topology
+            .nodes
+            .iter()
+            .filter(|(id, node)| is_asked(**id) && node.version >= version::PEER_SETTINGS);
         let calls = others.map(|(id, node)| {
             let peer = Peer { node: Some(*id), addr: node.bus };
             self.bus.call(peer, Lane::Control, SETTINGS_SERVICE, Bytes::new(), POLL)

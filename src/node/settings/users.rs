@@ -3,11 +3,12 @@
 use std::sync::Arc;
 use std::time::SystemTime;
 
+use slotcast_base::version;
 use slotcast_session::context::Context;
 use slotcast_session::users::file::named;
 use slotcast_session::users::filing::{Comparison, digest_of_all};
 use slotcast_session::users::{DEFAULT, Rules};
-use slotcast_topology::accounts::{FILED_SINCE, to_bytes};
+use slotcast_topology::accounts::to_bytes;
 use slotcast_topology::health::settings::MAX_NAMED;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
@@ -74,7 +75,7 @@ async fn compare(context: &Context, peers: &Peers, revision: u64, file: &Rules) 
     let overridden =
         Vec::from_iter(comparison.overridden().take(MAX_NAMED).map(|name| printable(&to_bytes(name))));
     peers.settings.overridden.lock().clone_from(&overridden);
-    if topology.version < FILED_SINCE {
+    if topology.version < version::ACL_FILINGS {
         return false;
     }
     let mut change = comparison.confirmation();

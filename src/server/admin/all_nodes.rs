@@ -12,6 +12,7 @@ use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::join_all;
 use slotcast_base::id::NodeId;
+use slotcast_base::version;
 use slotcast_command::argument::is_word;
 use slotcast_command::error::CommandError;
 use slotcast_config::scope;
@@ -45,8 +46,6 @@ const COUNTS_PATIENCE: Duration = Duration::from_millis(500);
 const MAX_ANSWER: usize = 16 << 20;
 /// Requests that a node has under way; others wait.
 const AT_ONCE: usize = 16;
-/// The version from which nodes answer each other's CLIENT requests.
-pub const CLIENTS_SINCE: u16 = 6;
 /// Those requests.
 const ABOUT_CLIENTS: [&str; 5] =
     ["client|list", "client|kill", "client|unblock", "client|pause", "client|unpause"];
@@ -60,7 +59,7 @@ pub fn is_for_all_nodes(entry: &Entry, own: &[u8], version: u16) -> bool {
         name if !ABOUT_CLIENTS.contains(&name) => {
             !is_refused && (name == "config|set" || name.starts_with("pubsub|") && name != "pubsub|help")
         }
-        _ if version < CLIENTS_SINCE => false,
+        _ if version < version::CLIENT_FAN_OUT => false,
         // An id or an address means one connection, and it may have been here.
         "client|unblock" => own == b":0\r\n",
         "client|kill" => own.starts_with(b":") || is_error(own, &NO_SUCH_CLIENT),

@@ -38,8 +38,7 @@ use std::time::{Duration, Instant};
 use arc_swap::Guard;
 use slotcast_base::id::{GroupId, NodeId};
 use slotcast_base::time::Millis;
-use slotcast_base::version::NEWEST;
-use slotcast_command::access::permit;
+use slotcast_base::version::{self, NEWEST};
 use slotcast_command::error::CommandError;
 use slotcast_command::execute::refusal;
 use slotcast_command::import::IMPORTING;
@@ -622,7 +621,7 @@ impl<'a> Dispatch<'a> {
             command
                 .version_of(args)
                 .max(version_of_options(command, args))
-                .max(self.session.permit(command).map_or(0, |_| permit::SINCE))
+                .max(self.session.permit(command).map_or(0, |_| version::PERMITS))
         };
         topology.version < NEWEST && needed() > topology.version && !topology.nodes.is_empty()
     }

@@ -3,6 +3,7 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
+use slotcast_base::version;
 use slotcast_command::error::CommandError;
 use slotcast_command::needs::only_key;
 use slotcast_command::spec::Flags;
@@ -16,7 +17,7 @@ use slotcast_wire::args::Args;
 use slotcast_wire::slot::slot_of;
 
 use crate::server::Server;
-use crate::server::admin::all_nodes::{CLIENTS_SINCE, is_error, is_for_all_nodes};
+use crate::server::admin::all_nodes::{is_error, is_for_all_nodes};
 use crate::server::admin::key_counts;
 use crate::server::dispatch::logs::reads_log;
 use crate::server::dispatch::standalone::keeps_up;
@@ -141,10 +142,14 @@ impl Dispatch<'_> {
         };
         let own = self.out.get(mark..).unwrap_or_default();
         let amendment = match entry.name {
-            "client|tracking" if is_error(own, &NO_TARGET) && version >= CLIENTS_SINCE => {
+            "client|tracking" if is_error(own, &NO_TARGET) && version >= version::CLIENT_FAN_OUT => {
                 Amendment::Redirect(args.into())
             }
-            "info" if version >= CLIENTS_SINCE && self.lacks_a_replica() && key_counts::has_section(own) => {
+            "info"
+                if version >= version::CLIENT_FAN_OUT
+                    && self.lacks_a_replica()
+                    && key_counts::has_section(own) =>
+            {
                 Amendment::AllNodes(args.into(), own.to_vec())
             }
             _ if is_for_all_nodes(entry, own, version) => Amendment::AllNodes(args.into(), own.to_vec()),

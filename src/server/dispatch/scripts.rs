@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use slotcast_base::id::GroupId;
+use slotcast_base::version;
 use slotcast_command::error::CommandError;
 use slotcast_command::keys::scan::walked;
 use slotcast_command::needs::needs;
@@ -19,7 +20,6 @@ use slotcast_session::entry::Entry;
 use slotcast_session::table::entry_of;
 use slotcast_shard::Shard;
 use slotcast_shard::asker::Occasion;
-use slotcast_shard::log::proposal::EFFECTS_SINCE;
 use slotcast_shard::script::in_place::Ran;
 use slotcast_shard::script::job::{Answer, Databases, Job};
 use slotcast_shard::script::running::Running;
@@ -59,7 +59,7 @@ pub(crate) struct Scripted<'r> {
 impl<'a> Dispatch<'a> {
     /// Whether scripts run once. Until all nodes know that, those that may write go into the log themselves.
     pub(crate) fn runs_scripts_once(&self) -> bool {
-        self.view.as_ref().is_none_or(|view| view.topology.version >= EFFECTS_SINCE)
+        self.view.as_ref().is_none_or(|view| view.topology.version >= version::SCRIPT_EFFECTS)
     }
 
     /// EVAL or one of its kin; `None`: it goes into the log itself, or there is no shard at all.

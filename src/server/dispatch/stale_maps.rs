@@ -1,8 +1,8 @@
 //! The shards that a command without keys covers although this node does not lead them: see [`slotcast_topology::past`].
 
 use slotcast_base::id::GroupId;
+use slotcast_base::version;
 use slotcast_command::spec::Command;
-use slotcast_topology::StandalonePorts;
 use slotcast_topology::view::View;
 use tokio::time::Instant;
 
@@ -12,7 +12,7 @@ use crate::server::dispatch::step::{Obstacle, Step};
 
 /// Those that a client may still expect here. Their leaders are reached as the standalone port's requests reach them.
 pub(crate) fn led_lately(view: &View, now: Instant) -> impl Iterator<Item = GroupId> {
-    let can_forward = view.topology.version >= StandalonePorts::SINCE;
+    let can_forward = view.topology.version >= version::STANDALONE_PORTS;
     view.topology
         .shards
         .keys()
@@ -39,7 +39,7 @@ impl Dispatch<'_> {
         let lists = matches!(command.name, "keys" | "scan");
         let is_replica_read = self.session.reads_replicas();
         let is_walk = lists || is_replica_read && matches!(command.name, "dbsize" | "randomkey");
-        if !is_walk || self.session.port.replica || view.topology.version < StandalonePorts::SINCE {
+        if !is_walk || self.session.port.replica || view.topology.version < version::STANDALONE_PORTS {
             return Ok(Vec::new());
         }
         let master = view.followed(view.me);

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use slotcast_base::id::GroupId;
+use slotcast_base::version;
 use slotcast_command::error::CommandError;
 use slotcast_command::execute::refusal;
 use slotcast_command::keys::databases::is_about_databases;
@@ -14,7 +15,6 @@ use slotcast_keyspace::locked::Needs;
 use slotcast_raft::group::Group;
 use slotcast_session::remedy::with_remedy;
 use slotcast_shard::Shard;
-use slotcast_shard::log::proposal::FORWARDING_SINCE;
 use slotcast_shard::log::selection::Selection;
 use slotcast_shard::unit::Resolved;
 use slotcast_wire::args::Args;
@@ -110,7 +110,7 @@ impl<'a> Dispatch<'a> {
         let (Some(view), Some(stand_ins), shards) = (&self.view, self.stand_ins, self.shards) else {
             return Err(Step::PARK);
         };
-        if view.topology.version < FORWARDING_SINCE {
+        if view.topology.version < version::FORWARDING {
             return Err(self.error(&NOT_YET));
         }
         // Only a replica can tell a client of changes, so one that tracks keys waits for it.

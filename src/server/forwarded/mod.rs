@@ -14,9 +14,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use slotcast_base::id::NodeId;
+use slotcast_base::version;
 use slotcast_shard::Shard;
 use slotcast_shard::forwarding::errand::Errand;
-use slotcast_shard::forwarding::fetching::{PART_BYTES, PARTS_SINCE};
+use slotcast_shard::forwarding::fetching::PART_BYTES;
 use slotcast_shard::forwarding::outcome::Outcome;
 use slotcast_shard::forwarding::tag::QUESTIONS;
 
@@ -42,7 +43,7 @@ pub async fn serve(server: Arc<Server>, from: NodeId, message: Bytes) -> Bytes {
         Some(Errand::Fetch(id, offset)) => return part(&shard, *id, *offset).into(),
         _ => questions::answer(&server, (&shard, proposer.group()), (&message, &errands)).await,
     };
-    let has_parts = server.context.view().is_some_and(|view| view.topology.version >= PARTS_SINCE);
+    let has_parts = server.context.view().is_some_and(|view| view.topology.version >= version::OUTCOME_PARTS);
     joined(&shard, &errands, outcomes.unwrap_or_default(), has_parts)
 }
 

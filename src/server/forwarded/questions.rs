@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use slotcast_base::version;
 use slotcast_command::blocking::awaited::{Awaited, with_last_ids};
 use slotcast_command::needs::needs;
 use slotcast_event_loop::class::Class;
@@ -33,7 +34,7 @@ use crate::server::forwarded::fills::{self, Clearance};
 use crate::server::forwarded::limits::{MAX_ANSWER, MAX_JOINED, patience};
 use crate::server::forwarded::queues;
 use crate::server::forwarded::readers::in_turn;
-use crate::server::script::spared::{SPARED_SINCE, Spared};
+use crate::server::script::spared::Spared;
 use crate::server::wait::copies::Tally;
 
 /// Between two looks whether there is something for a waiter of a version 5 node, while entries come.
@@ -129,7 +130,7 @@ fn index(server: &Server, shard: &Shard, group: &Group) -> Bytes {
     // In this order: a script that is not named has either its entry applied, or its slots reserved after that time.
     let mut told = Vec::from(shard.stamp.now().to_le_bytes());
     let is_understood =
-        |_: &Spared| shard.proposer().is_some_and(|proposer| proposer.version() >= SPARED_SINCE);
+        |_: &Spared| shard.proposer().is_some_and(|proposer| proposer.version() >= version::SPARED_KEYS);
     Spared::of(server, shard).filter(is_understood).inspect(|spared| spared.put(&mut told));
     Outcome::of(group.reached(), &told).bytes().into()
 }

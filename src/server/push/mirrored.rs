@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use slotcast_base::id::GroupId;
+use slotcast_base::version;
 use slotcast_shard::Shard;
-use slotcast_shard::forwarding::span::POSITIONS_SINCE;
 use slotcast_tracking::ring::Ring;
 use tokio::time::{Instant, timeout};
 
@@ -24,7 +24,7 @@ pub fn needs_mirror(server: &Server, shard: GroupId) -> bool {
             || replica.proposer().is_some_and(|proposer| proposer.group().is_within(MAX_LAG, Instant::now()));
         !replica.has_failed() && (view.serves(shard) || is_fresh())
     };
-    view.topology.version >= POSITIONS_SINCE
+    view.topology.version >= version::RELAYED_POSITIONS
         && view.topology.shards.contains_key(&shard)
         && !(view.keeps_copy(shard) && server.shards.load().get(&shard).is_some_and(keeps_up))
 }

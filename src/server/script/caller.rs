@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use slotcast_base::metrics::calls::Calls;
+use slotcast_base::version;
 use slotcast_command::allocation::Allocation;
 use slotcast_command::error::{CommandError, Outcome};
 use slotcast_command::script::run::{Caller, FOREIGN_KEY, NOT_ALLOWED, UNKNOWN, WRONG_NUMBER};
@@ -20,7 +21,6 @@ use slotcast_session::remedy::with_remedy;
 use slotcast_session::table::{entry_of, find, find_full};
 use slotcast_session::verdict::Verdict;
 use slotcast_shard::Shard;
-use slotcast_shard::log::proposal::FORWARDING_SINCE;
 use slotcast_topology::route::{Route, route};
 use slotcast_topology::view::View;
 use slotcast_wire::args::{Args, OwnedArgs};
@@ -159,7 +159,7 @@ impl<N: Borrow<Server>, S: Borrow<Session>> Caller for Client<N, S> {
         }
         // Its writes go into the log, where every node must understand them.
         let is_too_new = |view: &View| view.topology.version < entry.command.version;
-        if entry.command.version > FORWARDING_SINCE
+        if entry.command.version > version::FORWARDING
             && entry.session.is_none()
             && server.context.view().as_deref().is_some_and(is_too_new)
         {

@@ -13,9 +13,6 @@ use slotcast_shard::unit::Resolved;
 
 use crate::server::Server;
 
-/// Followers take a [`Spared`] behind the read index's time since this [version](slotcast_base::version).
-pub const SPARED_SINCE: u16 = 6;
-
 /// The scripts that run on a shard's leader, as far as reads have to know them.
 pub struct Spared {
     /// When the oldest began, by the shard's clock. What had expired by then is gone for all of them.

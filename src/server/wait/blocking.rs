@@ -8,6 +8,7 @@
 use std::sync::{Arc, LazyLock};
 use std::task::Poll;
 
+use slotcast_base::version;
 use slotcast_command::blocking::awaited::{Awaited, longest_wait, with_last_ids};
 use slotcast_command::error::CommandError;
 use slotcast_command::spec::{Command, Run};
@@ -18,7 +19,6 @@ use slotcast_session::shared::clients::Unblocked;
 use slotcast_shard::Shard;
 use slotcast_shard::asker::PieceReply;
 use slotcast_shard::blocking::waiters::Waiter;
-use slotcast_shard::forwarding::queue_update::QUEUES_SINCE;
 use slotcast_shard::unit::Resolved;
 use slotcast_wire::args::Args;
 use slotcast_wire::reply::{Proto, Reply};
@@ -79,7 +79,9 @@ impl<'a> Dispatch<'a> {
             return Some(shard.clone());
         }
         let view = self.view.as_ref()?;
-        let competes = command.is_write() && view.topology.version >= QUEUES_SINCE && !view.serves(shard.id);
+        let competes = command.is_write()
+            && view.topology.version >= version::SHARED_WAIT_QUEUES
+            && !view.serves(shard.id);
         let stand_ins = self.server.stand_ins.load();
         Some(stand_ins.get(&shard.id).filter(|_| competes)?.database(shard.keyspace.number).clone())
     }

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use slotcast_base::version;
 use slotcast_command::blocking::awaited::undo;
 use slotcast_event_loop::class::Class;
 use slotcast_event_loop::spawn;
@@ -11,7 +12,6 @@ use slotcast_shard::asker::PieceReply;
 use slotcast_shard::forwarding::outbound::PUT_BACK_PATIENCE;
 use slotcast_shard::log::mailbox::ReturnAddress;
 use slotcast_shard::log::piece::{Piece, PieceStep};
-use slotcast_shard::log::proposal::FORWARDING_SINCE;
 use slotcast_wire::args::OwnedArgs;
 use slotcast_wire::slot::slot_of;
 use tokio::time::{sleep, timeout};
@@ -26,7 +26,7 @@ const PAUSE: Duration = Duration::from_millis(50);
 /// Puts back what `reply` has taken out, if anything. A node that stops waits for that as for a reply.
 pub fn put_back(server: &Arc<Server>, place: &Place, reply: &[u8]) {
     let Some(request) = undo(place.waiter.request().1, reply) else { return };
-    if server.context.view().is_none_or(|view| view.topology.version < FORWARDING_SINCE) {
+    if server.context.view().is_none_or(|view| view.topology.version < version::FORWARDING) {
         return place.shard.put_back(&request);
     }
     let (server, database, serving) = (server.clone(), place.shard.keyspace.number, server.drain.serve());

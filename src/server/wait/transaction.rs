@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use slotcast_base::id::GroupId;
+use slotcast_base::version;
 use slotcast_command::error::CommandError;
 use slotcast_session::state::reading::PinnedLog;
 use slotcast_session::state::transaction::Queued;
 use slotcast_shard::Shard;
 use slotcast_shard::asker::PieceReply;
-use slotcast_shard::forwarding::span::{POSITIONS_SINCE, Span};
+use slotcast_shard::forwarding::span::Span;
 use slotcast_shard::log::piece::PieceStep;
 use slotcast_shard::script::job::Answer;
 use slotcast_shard::stopwatch::Times;
@@ -101,8 +102,11 @@ impl Connection {
     /// The invalidation log for a transaction that has executed on its leader. Clients take what it reads there as proof that they
     /// have missed nothing.
     async fn log_at(&mut self, shard: GroupId, span: Option<Span>, queued: &Queued) -> PinnedLog {
-        let has_mirrors =
-            self.server.context.view().is_some_and(|view| view.topology.version >= POSITIONS_SINCE);
+        let has_mirrors = self
+            .server
+            .context
+            .view()
+            .is_some_and(|view| view.topology.version >= version::RELAYED_POSITIONS);
         let Some(Span { lineage, first, last }) = span.filter(|_| has_mirrors) else {
             return PinnedLog { shard, ring: Err(NO_REPLICA), before: None };
         };

@@ -11,6 +11,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use slotcast_base::id::{GroupId, NodeId};
 use slotcast_base::time::Clock;
+use slotcast_base::version;
 use slotcast_raft::group::Group;
 use slotcast_topology::Topology;
 use tokio::time::sleep;
@@ -20,8 +21,6 @@ use crate::meta::identity::NodeIdentity;
 use crate::meta::message::{Answer, Request, ask};
 use crate::meta::revival::revive;
 
-/// The format version that has [`Request::EmptyName`].
-const SINCE: u16 = 6;
 /// Between two looks at the groups.
 const PACE: Duration = Duration::from_secs(1);
 /// After an attempt: for its effect to show, and so that a failing one does not fill the log.
@@ -49,7 +48,7 @@ async fn stranded_group(identity: &NodeIdentity) -> Option<GroupId> {
     let (topology, me) = (identity.topology().borrow().clone(), identity.site.me);
     let mut leaderless = identity.groups.all();
     leaderless.retain(|group| group.headless_for() > GONE);
-    if leaderless.is_empty() || topology.version < SINCE {
+    if leaderless.is_empty() || topology.version < version::AUTO_RECOVERY {
         return None;
     }
     let names = empty_names(identity, &topology).await;

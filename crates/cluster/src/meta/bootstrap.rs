@@ -9,8 +9,9 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use slotcast_base::id::{MemberId, NodeId};
+use slotcast_base::version;
 use slotcast_topology::change::Change;
-use slotcast_topology::{Node, Topology, regions};
+use slotcast_topology::{Node, Topology};
 
 use crate::meta::message::{ClusterId, Hello, Phase, Plan};
 
@@ -89,7 +90,7 @@ pub fn decide(me: &Hello, seeds: &[Seed]) -> Decision {
 /// A node that would take this one for one at home, since it knows of no regions.
 fn ignorance(me: &Hello, seeds: &[Seed]) -> Option<String> {
     let mut heard = seeds.iter().filter_map(|seed| seed.answer.as_ref().ok());
-    let old = heard.find(|hello| !me.node.region.is_empty() && hello.node.version < regions::SINCE)?;
+    let old = heard.find(|hello| !me.node.region.is_empty() && hello.node.version < version::REGIONS)?;
     Some(format!(
         "{}:{} does not know cluster-region yet: upgrade all nodes first",
         old.node.host, old.node.port
@@ -188,7 +189,7 @@ pub fn admit(
             topology.version, node.version
         ));
     }
-    if !node.region.is_empty() && topology.version < regions::SINCE {
+    if !node.region.is_empty() && topology.version < version::REGIONS {
         return Err("not all nodes know cluster-region yet: upgrade them first".into());
     }
     if topology.removed.contains(id) && !topology.nodes.contains_key(id) {
@@ -317,12 +318,12 @@ mod tests {
             other => panic!("{other:?}"),
         };
         let mut me = says(1, Phase::Empty);
-        (me.node.version, me.node.region) = (regions::SINCE, "eu".into());
+        (me.node.version, me.node.region) = (version::REGIONS, "eu".into());
         seeds[0].answer = Ok(me.clone());
         assert!(waits(&me, &seeds).contains("h:7002 does not know cluster-region yet"));
         for (seed, region) in seeds.iter_mut().zip(["eu", "us", "eu"]) {
             let hello = seed.answer.as_mut().unwrap();
-            (hello.node.version, hello.node.region) = (regions::SINCE, region.into());
+            (hello.node.version, hello.node.region) = (version::REGIONS, region.into());
         }
         assert!(waits(&me, &seeds).contains("h:7002 has another cluster-region"));
         seeds[1].answer.as_mut().unwrap().node.region = "eu".into();
@@ -336,8 +337,8 @@ mod tests {
             admit(topology, &applicant, |_| Err(PATIENCE), PATIENCE)
         };
         assert!(admitted(&formed(), &distant).unwrap_err().contains("upgrade them first"));
-        distant.node.version = regions::SINCE;
-        let joined = admitted(&Topology { version: regions::SINCE, ..formed() }, &distant);
+        distant.node.version = version::REGIONS;
+        let joined = admitted(&Topology { version: version::REGIONS, ..formed() }, &distant);
         assert!(
             matches!(joined, Ok(Change::Join { .. })),
             "it takes the place of nobody elsewhere: {joined:?}"

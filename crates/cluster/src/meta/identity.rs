@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use rand::Rng;
 use rand::rngs::StdRng;
 use slotcast_base::id::{GroupId, MemberId, NodeId};
-use slotcast_base::version::understood;
+use slotcast_base::version::{self, understood};
 use slotcast_net::bus::Bus;
 use slotcast_net::bus::call::Peer;
 use slotcast_raft::group::Group;
@@ -25,7 +25,7 @@ use slotcast_raft::wal::log::Wal;
 use slotcast_raft::wal::recovery::set_aside;
 use slotcast_topology::gathering::Gathering;
 use slotcast_topology::health::report::{Difference, Position};
-use slotcast_topology::{Node, Ports, StandalonePorts, Topology, regions};
+use slotcast_topology::{Node, Ports, Topology};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
@@ -240,22 +240,26 @@ impl NodeIdentity {
         let (announced, bus) = self.location.now();
         // Without a topology nothing is known: whoever lets it in has to hear it, and sees to it that all understand
         // (`bootstrap`).
-        let is_told = known == 0 || known >= regions::SINCE;
+        let is_told = known == 0 || known >= version::REGIONS;
         let is_new = self.bus.begun().elapsed() < announced.dns_ttl;
         Node {
-            name_is_stale: is_new && (known == 0 || known >= Node::STALE_NAME_SINCE),
+            name_is_stale: is_new && (known == 0 || known >= version::STALE_NAMES),
             host: announced.host.unwrap_or_else(|| bus.ip().to_string()),
-            hostname: if known >= Node::HOSTNAME_SINCE { announced.hostname } else { String::new() },
+            hostname: if known >= version::HOSTNAMES { announced.hostname } else { String::new() },
             port: announced.ports.plain,
             tls_port: announced.ports.tls,
-            replica_ports: if known >= Ports::SINCE { announced.replica_ports } else { Ports::default() },
-            standalone: if known >= StandalonePorts::SINCE {
+            replica_ports: if known >= version::REPLICA_PORTS {
+                announced.replica_ports
+            } else {
+                Ports::default()
+            },
+            standalone: if known >= version::STANDALONE_PORTS {
                 announced.standalone
             } else {
                 Default::default()
             },
             region: if is_told { self.site.region.clone() } else { String::new() },
-            zone: if known == 0 || known >= Node::ZONE_SINCE { announced.zone } else { String::new() },
+            zone: if known == 0 || known >= version::ZONES { announced.zone } else { String::new() },
             bus,
             incarnation,
             version: understood(),

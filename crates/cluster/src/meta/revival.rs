@@ -5,11 +5,12 @@ use std::collections::BTreeMap;
 
 use futures::future::join_all;
 use slotcast_base::id::{GroupId, NodeId};
+use slotcast_base::version;
 use slotcast_net::bus::call::Peer;
 use slotcast_topology::Topology;
 use slotcast_topology::alone::Survivor;
 use slotcast_topology::change::Change;
-use slotcast_topology::revival::{Copies, SINCE};
+use slotcast_topology::revival::Copies;
 
 use crate::meta::alone::{ANSWER_TIMEOUT, GONE};
 use crate::meta::identity::NodeIdentity;
@@ -20,7 +21,7 @@ use crate::meta::proposer::propose;
 pub async fn revive(identity: &NodeIdentity, region: &str) -> Result<Vec<String>, String> {
     let topology = identity.topology().borrow().clone();
     let is_governed = || identity.led(GONE).any(|group| group == GroupId::META);
-    let is_possible = is_governed() && topology.version >= SINCE;
+    let is_possible = is_governed() && topology.version >= version::SHARD_REVIVAL;
     if !is_possible || region != identity.site.region || !topology.is_at_home(identity.site.me) {
         return Ok(Vec::new());
     }

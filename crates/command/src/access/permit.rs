@@ -18,8 +18,6 @@ use crate::access::rights::{Access, Denied, Rights, admit_by_any};
 use crate::spec::Command;
 use crate::table::rows;
 
-/// The first [version](slotcast_base::version) whose logs hold permits.
-pub const SINCE: u16 = 3;
 /// The commands that scripts may call besides those on keys.
 pub const WITHOUT_KEYS: [&str; 5] = ["echo", "ping", "publish", "select", "time"];
 

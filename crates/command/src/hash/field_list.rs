@@ -1,12 +1,10 @@
 //! Finds `FIELDS numfields field …` among the options of HSETEX, HGETEX and the HEXPIRE family.
 
+use slotcast_base::version;
 use slotcast_wire::args::Args;
 use slotcast_wire::number::parse_i64;
 
 use crate::argument::is_word;
-
-/// The first version of log entries in which options may follow the fields.
-pub const TRAILING_SINCE: u16 = 7;
 
 /// The arguments of one command.
 pub struct Grammar {
@@ -41,7 +39,10 @@ impl Grammar {
         let words = args.from(self.first_option);
         let keyword = words.iter().position(|word| is_word(word, "fields"))?;
         let rest = words.from(keyword + 1);
-        let end = self.trailing_option(rest).filter(|_| rules >= TRAILING_SINCE).unwrap_or(rest.len());
+        let end = self
+            .trailing_option(rest)
+            .filter(|_| rules >= version::TRAILING_HASH_OPTIONS)
+            .unwrap_or(rest.len());
         Some(Parts { options: [words.to(keyword), rest.from(end)], list: rest.to(end) })
     }
 

@@ -1,6 +1,7 @@
 //! Hash commands on all fields: reading them, walking them, drawing from them.
 
 use slotcast_base::time::Millis;
+use slotcast_base::version;
 use slotcast_keyspace::locked::Locked;
 use slotcast_keyspace::types::collection::Collection;
 use slotcast_keyspace::types::element::Element;
@@ -96,7 +97,11 @@ fn hscan(keys: &Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
         reply.array(0);
         return Ok(());
     };
-    let options = ScanOptions::parse(args.from(3), (keys.rules >= 3).then_some(Own::NoValues), keys.rules)?;
+    let options = ScanOptions::parse(
+        args.from(3),
+        (keys.rules >= version::HSCAN_NOVALUES).then_some(Own::NoValues),
+        keys.rules,
+    )?;
     let positions = positions(cursor, hash.len(), options.count);
     write_cursor(reply, positions.start as u64);
     let (mark, mut found) = (reply.mark(), 0);
@@ -157,7 +162,8 @@ impl<'a> Present<'a> {
     fn new(hash: &'a Hash, keys: &Locked<'_>) -> Self {
         let (now, len) = (keys.now(), hash.count(keys.now()));
         let there = |position: &usize| hash.at(*position, now).is_some();
-        let is_listed = len < hash.len() && (keys.rules < 5 || len * MAX_DRAWS < hash.len());
+        let is_listed =
+            len < hash.len() && (keys.rules < version::HRANDFIELD_REDRAWS || len * MAX_DRAWS < hash.len());
         Self { hash, now, len, listed: is_listed.then(|| (0..hash.len()).filter(there).collect()) }
     }
 

@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use slotcast_base::glob::matches;
+use slotcast_base::version;
 use slotcast_wire::args::Args;
 use slotcast_wire::reply::Reply;
 use slotcast_wire::slot::slot_of;
@@ -48,7 +49,7 @@ impl<'a> ScanOptions<'a> {
                 options.with_values = false;
                 continue;
             }
-            if is_word(word, "novalues") && rules >= 5 {
+            if is_word(word, "novalues") && rules >= version::NOVALUES_ERROR {
                 return Err(CommandError::text("ERR NOVALUES option can only be used in HSCAN"));
             }
             let value = words.next().ok_or(CommandError::SYNTAX)?;

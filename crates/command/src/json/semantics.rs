@@ -1,7 +1,6 @@
 //! What a JSON request means, by the format version of the log entry that holds it.
 
-/// The first format version whose JSON commands have Redis's effects.
-pub const REDIS_SINCE: u16 = 7;
+use slotcast_base::version;
 
 /// The differences are listed in docs/reference/upgrade.md.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -15,6 +14,6 @@ pub enum Semantics {
 impl Semantics {
     /// The semantics under a request's `rules`.
     pub fn of(rules: u16) -> Self {
-        if rules >= REDIS_SINCE { Self::Redis } else { Self::Format6 }
+        if rules >= version::REDIS_JSON { Self::Redis } else { Self::Format6 }
     }
 }

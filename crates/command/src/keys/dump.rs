@@ -1,5 +1,6 @@
 //! DUMP and RESTORE: a value as Redis itself writes it, on its way to another server.
 
+use slotcast_base::version;
 use slotcast_keyspace::locked::Locked;
 use slotcast_keyspace::rdb::payload::{self, Refused};
 use slotcast_keyspace::reclaim::uses::Past;
@@ -97,7 +98,9 @@ fn restore(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outc
     let value = payload::restore(args.at(3), keys.rules).map_err(|refused| match refused {
         Refused::Foreign => CommandError::text("ERR DUMP payload version or checksum are wrong"),
         // A script in the log can see the text, so it changes only with the rules.
-        Refused::Unfit(why) if keys.rules >= 6 && payload::is_of_module(args.at(3)) => {
+        Refused::Unfit(why)
+            if keys.rules >= version::MODULE_PAYLOADS && payload::is_of_module(args.at(3)) =>
+        {
             CommandError(format!("ERR Bad data format: {why}").into())
         }
         Refused::Unfit(_) => CommandError::text("ERR Bad data format"),

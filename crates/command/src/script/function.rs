@@ -6,10 +6,11 @@
 use std::time::Duration;
 
 use slotcast_base::glob::matches;
+use slotcast_base::version;
 use slotcast_keyspace::locked::Locked;
 use slotcast_keyspace::rdb::payload::{self, Refused};
 use slotcast_lua::flags::NAMES;
-use slotcast_lua::libraries::{Libraries, Library, SINCE};
+use slotcast_lua::libraries::{Libraries, Library};
 use slotcast_lua::program::Program;
 use slotcast_wire::args::Args;
 use slotcast_wire::reply::Reply;
@@ -121,7 +122,7 @@ fn call(keys: &mut Locked<'_>, args: Args<'_>, only_reads: bool, reply: &mut Rep
 
 fn load(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
     let options = args.to(args.len() - 1).from(2);
-    let is_repeated = options.len() > 1 && keys.rules < SINCE;
+    let is_repeated = options.len() > 1 && keys.rules < version::LUA_7_4_LOADING;
     if let Some(option) = options.iter().find(|option| is_repeated || !is_word(option, "replace")) {
         let option = String::from_utf8_lossy(option);
         return Err(CommandError(format!("ERR Unknown option given: {option}").into()));

@@ -3,6 +3,7 @@
 
 use std::borrow::Cow;
 
+use slotcast_base::version;
 use slotcast_keyspace::locked::{Locked, Needs};
 use slotcast_keyspace::memory::record::Record;
 use slotcast_keyspace::types::value::ValueRef;
@@ -111,10 +112,6 @@ const WALKS: [&str; 27] = [
 /// What OBJECT and MEMORY say of a key: it differs between copies.
 const OF_ONE_COPY: [&str; 4] = ["encoding", "freq", "idletime", "usage"];
 
-/// The first [version](slotcast_base::version) in which scripts may call BLPOP and its kin.
-const BLOCKING_SINCE: u16 = 3;
-/// `redis.acl_check_cmd` knows the commands up to this version under any rules, as it did when those entries were written.
-const CHECKS_ALL_UP_TO: u16 = 5;
 /// Reading so many bytes of a permit counts as an instruction.
 const PERMIT_BYTES: u64 = 4;
 
@@ -139,7 +136,8 @@ fn check_without_keys(keys: &Locked<'_>, args: Args<'_>) -> Option<Outcome> {
 
 /// `redis.acl_check_cmd`: whether the script's user may call this.
 fn is_permitted(keys: &Locked<'_>, args: Args<'_>) -> Result<bool, CommandError> {
-    let Some(named) = table::find(args.name()).filter(|row| row.version <= keys.rules.max(CHECKS_ALL_UP_TO))
+    let Some(named) =
+        table::find(args.name()).filter(|row| row.version <= keys.rules.max(version::ACL_CHECK_BASELINE))
     else {
         let invalid = CommandError::text("ERR Invalid command passed to redis.acl_check_cmd()");
         return Ok(check_without_keys(keys, args).ok_or(invalid)?.is_ok());
@@ -159,13 +157,15 @@ fn call_command(
         return without_keys(keys, args, bounds, reply).map(|()| 0);
     };
     // A copy that doesn't know a command yet may execute the same entry. All that run scripts know version 2.
-    let is_known = |row: &Command| row.version <= keys.rules.max(2);
+    let is_known = |row: &Command| row.version <= keys.rules.max(version::SCRIPTS);
     if !is_known(named) {
         return Err(UNKNOWN);
     }
     let row = named.for_args(args).ok().filter(|row| is_known(row)).ok_or(WRONG_NUMBER)?;
     // What would wait answers at once, as in a transaction.
-    if row.flags.has(Flags::NOSCRIPT) && !(row.flags.has(Flags::BLOCKING) && keys.rules >= BLOCKING_SINCE) {
+    if row.flags.has(Flags::NOSCRIPT)
+        && !(row.flags.has(Flags::BLOCKING) && keys.rules >= version::BLOCKING_IN_SCRIPTS)
+    {
         return Err(NOT_ALLOWED);
     }
     check_permit(keys, &whole_name(named, row), row, args)?;
@@ -205,7 +205,7 @@ fn work_of(row: &Command, keys: &Locked<'_>, args: Args<'_>) -> u64 {
 fn without_keys(keys: &mut Locked<'_>, args: Args<'_>, bounds: Bounds, reply: &mut Reply<'_>) -> Outcome {
     check_without_keys(keys, args).transpose()?;
     match (args.name(), args.len()) {
-        (b"acl_check_cmd", 2..) if keys.rules >= permit::SINCE => {
+        (b"acl_check_cmd", 2..) if keys.rules >= version::PERMITS => {
             reply.integer(is_permitted(keys, args.from(1))?.into())
         }
         (name, 1) if is_word(name, "time") => {

@@ -11,8 +11,8 @@ pub mod run;
 pub mod source;
 pub mod tally;
 
+use slotcast_base::version;
 use slotcast_keyspace::locked::Locked;
-use slotcast_lua::libraries::SINCE;
 use slotcast_lua::logged::interpreter;
 use slotcast_lua::script::check;
 use slotcast_lua::sources::sha_of;
@@ -114,8 +114,11 @@ pub const ROWS: &[Command] = &[
 
 fn load(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
     let text = args.at(2);
-    let checked =
-        if keys.rules >= SINCE { check(text) } else { interpreter::check(&sha_of(text).into(), text) };
+    let checked = if keys.rules >= version::LUA_7_4_LOADING {
+        check(text)
+    } else {
+        interpreter::check(&sha_of(text).into(), text)
+    };
     checked.map_err(|error| CommandError(error.into()))?;
     reply.bulk(keys.keyspace().scripts.add(text).as_bytes());
     Ok(())

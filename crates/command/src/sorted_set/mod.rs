@@ -8,6 +8,7 @@ mod geohash;
 pub(crate) mod sorted_set_algebra;
 pub(crate) mod sorted_set_range;
 
+use slotcast_base::version;
 use slotcast_keyspace::event::{Class, Event};
 use slotcast_keyspace::locked::{Locked, WrongType};
 use slotcast_keyspace::types::collection::Collection;
@@ -61,7 +62,7 @@ fn edit<R>(
 ) -> Result<R, WrongType> {
     let rules = keys.rules;
     keys.edit(key, |set: &mut SortedSet| {
-        if rules < 5 && old_zscan::is_large(set) {
+        if rules < version::INCREMENTAL_ZSCAN && old_zscan::is_large(set) {
             set.enlarge();
         }
         change(set)
@@ -175,7 +176,7 @@ pub fn add(
                 Err(error) => return (false, Err(error)),
             };
             if let Some(score) = last {
-                if rules < 5 {
+                if rules < version::INCREMENTAL_ZSCAN {
                     old_zscan::before_setting(set, member, score);
                 }
                 let old = set.set(member, score);
@@ -399,7 +400,11 @@ fn zscan(keys: &Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
         reply.array(0);
         return Ok(());
     };
-    let options = ScanOptions::parse(args.from(3), (keys.rules >= 7).then_some(Own::NoScores), keys.rules)?;
+    let options = ScanOptions::parse(
+        args.from(3),
+        (keys.rules >= version::ZSCAN_NOSCORES).then_some(Own::NoScores),
+        keys.rules,
+    )?;
     let (mut shown, mut found, mut text) = (Vec::new(), 0, Vec::new());
     let mut list = Reply::new(&mut shown, reply.proto());
     let mut show = |member: &[u8], score: f64| {
@@ -416,7 +421,9 @@ fn zscan(keys: &Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
         }
     };
     let next = match set {
-        _ if keys.rules < 5 && old_zscan::is_large(set) => old_zscan::scan(set, cursor, options.count, show),
+        _ if keys.rules < version::INCREMENTAL_ZSCAN && old_zscan::is_large(set) => {
+            old_zscan::scan(set, cursor, options.count, show)
+        }
         // By its length, not its form: a set that has shrunk is small again on a replica that was restored from a snapshot.
         SortedSet::Large(ranking) if set.len() > SMALL => ranking.scan(cursor, options.count, show),
         _ => {

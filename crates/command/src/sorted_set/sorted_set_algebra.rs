@@ -2,6 +2,7 @@
 
 use std::collections::{HashMap, HashSet};
 
+use slotcast_base::version;
 use slotcast_keyspace::event::Class;
 use slotcast_keyspace::locked::{Deadline, Locked};
 use slotcast_keyspace::types::collection::Collection;
@@ -162,7 +163,9 @@ impl<'k> Query<'k> {
                     word if is_word(word, "sum") => Aggregate::Sum,
                     word if is_word(word, "min") => Aggregate::Min,
                     word if is_word(word, "max") => Aggregate::Max,
-                    word if is_word(word, "count") && keys.rules >= 3 => Aggregate::Count,
+                    word if is_word(word, "count") && keys.rules >= version::AGGREGATE_COUNT => {
+                        Aggregate::Count
+                    }
                     _ => return Err(CommandError::SYNTAX),
                 };
             } else if !stored && is_word(word, "withscores") {
@@ -198,7 +201,10 @@ impl<'k> Query<'k> {
                     let score = others.iter().try_fold(first, |sum, (other, weight)| {
                         let score = self.aggregate.weighed(other.score(&member)?, *weight);
                         // Here Redis lets what is no number spoil the whole sum, and MIN and MAX pass over it.
-                        Some(self.aggregate.of(sum, if self.rules >= 3 { score } else { number(score) }))
+                        Some(self.aggregate.of(
+                            sum,
+                            if self.rules >= version::ZINTER_NAN_SCORES { score } else { number(score) },
+                        ))
                     });
                     score.map(|score| result.set(&member, score));
                 }

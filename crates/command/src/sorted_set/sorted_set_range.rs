@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 
+use slotcast_base::version;
 use slotcast_keyspace::event::Class;
 use slotcast_keyspace::locked::{Deadline, Locked};
 use slotcast_keyspace::types::collection::Collection;
@@ -101,7 +102,7 @@ fn count_before(set: &SortedSet, edge: Edge<'_>, upper: bool, rules: u16) -> usi
     let score_at = |rank: usize| set.range(rank..rank + 1).next().map(|(_, score)| score);
     if score_at(0) == score_at(set.len().saturating_sub(1)) {
         set.count_members(is_before)
-    } else if set.len() <= SMALL || rules < 5 {
+    } else if set.len() <= SMALL || rules < version::LEX_RANGE_BISECTION {
         set.iter().take_while(|(member, _)| is_before(member)).count()
     } else {
         let (mut low, mut high) = (0, set.len());

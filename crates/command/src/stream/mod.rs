@@ -13,12 +13,12 @@ pub(crate) mod stream_removal;
 
 use slotcast_base::id::StreamId;
 use slotcast_base::time::Millis;
-use slotcast_base::version::NEWEST;
+use slotcast_base::version::{self, NEWEST};
 use slotcast_keyspace::event::{Class, Event};
 use slotcast_keyspace::locked::Locked;
 use slotcast_keyspace::types::collection::Collection;
 use slotcast_keyspace::types::producers::Producers;
-use slotcast_keyspace::types::stream::{EXTENDED_SINCE, Keep, Marks, References, Stream};
+use slotcast_keyspace::types::stream::{Keep, Marks, References, Stream};
 use slotcast_keyspace::types::stream_block::Entry;
 use slotcast_wire::args::Args;
 use slotcast_wire::invalidation::LOG_PREFIX;
@@ -215,7 +215,7 @@ pub fn version_of_options(command: &Command, args: Args<'_>) -> u16 {
         "xreadgroup" => Reading::parse(args, true).is_ok_and(|reading| reading.claim.is_some()),
         _ => false,
     };
-    if is_extended { EXTENDED_SINCE } else { 0 }
+    if is_extended { version::EXTENDED_STREAMS } else { 0 }
 }
 
 /// Which entries go when a stream is trimmed.
@@ -266,16 +266,16 @@ impl<'a> Options<'a> {
                 limit = Some(most.map_err(|_| CommandError::text("ERR The LIMIT argument must be >= 0."))?);
             } else if is_add && is_word(word, "nomkstream") {
                 existing = true;
-            } else if let (None, Some(named), 3..) = (how, references(word), rules) {
+            } else if let (None, Some(named), version::TRIM_REFERENCES..) = (how, references(word), rules) {
                 how = Some(named);
             } else if is_add
-                && rules >= EXTENDED_SINCE
+                && rules >= version::EXTENDED_STREAMS
                 && let Some(length) = idempotence.parse(args.from(at))?
             {
                 at += length - 1;
             } else if is_add {
                 // Redis names a wrong id before a wrong LIMIT.
-                if limit.is_some() && rules >= 3 || idempotence.producer.is_some() {
+                if limit.is_some() && rules >= version::STREAM_ERROR_ORDER || idempotence.producer.is_some() {
                     wanted_id(word)?;
                     idempotence.check_id(word)?;
                 }
@@ -416,7 +416,9 @@ pub fn edit<R>(
 fn xdel(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
     let ids = match args.from(2).iter().map(|arg| id(arg, 0)).collect::<Result<Vec<_>, _>>() {
         // Redis looks at the key first.
-        Err(_) if keys.rules >= 3 && keys.get::<Stream>(args.at(1))?.is_none() => Vec::new(),
+        Err(_) if keys.rules >= version::STREAM_ERROR_ORDER && keys.get::<Stream>(args.at(1))?.is_none() => {
+            Vec::new()
+        }
         ids => ids?,
     };
     let removed = edit(keys, args.at(1), |stream| {
@@ -451,7 +453,7 @@ fn xsetid(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outco
     }
     let stream = keys.get::<Stream>(args.at(1))?.ok_or(CommandError::NO_SUCH_KEY)?;
     let now = stream.marks();
-    if last < now.deleted && keys.rules >= 5 {
+    if last < now.deleted && keys.rules >= version::XSETID_DELETED_CHECK {
         return Err(CommandError::text(
             "ERR The ID specified in XSETID is smaller than current max_deleted_entry_id",
         ));
@@ -556,7 +558,7 @@ impl<'a> Reading<'a> {
             if is_word(word, "streams") && more > 0 {
                 if more % 2 == 1 {
                     return Err(match rules {
-                        ..5 => OLD_UNBALANCED,
+                        ..version::XREAD_ERROR_TEXTS => OLD_UNBALANCED,
                         _ if is_group => UNBALANCED_IN_GROUP,
                         _ => UNBALANCED,
                     });
@@ -576,7 +578,7 @@ impl<'a> Reading<'a> {
                 }
                 reading.group = Some((args.at(at + 1), args.at(at + 2)));
                 at += 3;
-            } else if is_word(word, "claim") && more > 0 && rules >= EXTENDED_SINCE {
+            } else if is_word(word, "claim") && more > 0 && rules >= version::EXTENDED_STREAMS {
                 if !is_group {
                     return Err(only_in_groups("CLAIM"));
                 }
@@ -647,7 +649,7 @@ fn xread(keys: &Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
         let stream = keys.get::<Stream>(key)?;
         let after = match after {
             b"$" => stream.map_or(StreamId::MIN, |stream| stream.marks().last),
-            b"+" if keys.rules >= 3 => before_newest(stream),
+            b"+" if keys.rules >= version::XREAD_LAST_ENTRY => before_newest(stream),
             b">" => {
                 return Err(CommandError::text(
                     "ERR The > ID can be specified only when calling XREADGROUP using the GROUP <group> <consumer> option.",

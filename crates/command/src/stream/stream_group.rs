@@ -2,11 +2,12 @@
 
 use slotcast_base::id::StreamId;
 use slotcast_base::time::Millis;
+use slotcast_base::version;
 use slotcast_keyspace::event::{Class, Event};
 use slotcast_keyspace::locked::Locked;
 use slotcast_keyspace::types::consumer_group::{Activity, Consumer, Group, Pending};
 use slotcast_keyspace::types::producers::{Producers, Retention};
-use slotcast_keyspace::types::stream::{EXTENDED_SINCE, Stream};
+use slotcast_keyspace::types::stream::Stream;
 use slotcast_wire::args::Args;
 use slotcast_wire::reply::Reply;
 
@@ -126,7 +127,7 @@ fn beginning(
             read = u64::try_from(count).ok();
             at += 2;
         } else if is_create
-            && keys.rules >= EXTENDED_SINCE
+            && keys.rules >= version::EXTENDED_STREAMS
             && let Some(retention) = parse_retention(INITIAL, args.from(at))?
         {
             initial = Some(retention);
@@ -146,7 +147,7 @@ fn beginning(
         from => id(from, 0)?,
     };
     let added = stream.map_or(0, |stream| stream.marks().added);
-    let read = read.map(|read| if keys.rules >= 5 { read.min(added) } else { read });
+    let read = read.map(|read| if keys.rules >= version::GROUP_LAG { read.min(added) } else { read });
     Ok((last, read, initial.filter(|_| stream.is_none())))
 }
 
@@ -234,11 +235,15 @@ impl<'a> Caller<'a> {
 
     /// An entry's delivery count after a further delivery.
     pub(super) fn count_delivery(self, times: u64) -> u64 {
-        if times >= MAX_DELIVERIES && self.rules >= EXTENDED_SINCE { times } else { times.wrapping_add(1) }
+        if times >= MAX_DELIVERIES && self.rules >= version::EXTENDED_STREAMS {
+            times
+        } else {
+            times.wrapping_add(1)
+        }
     }
 
     fn record(self, group: &mut Group, active: Activity) {
-        if self.rules >= 5 {
+        if self.rules >= version::CONSUMER_ACTIVE_TIME {
             group.set_active(self.name, active);
         }
     }
@@ -294,7 +299,7 @@ fn xreadgroup(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> O
                     "ERR The $ ID is meaningless in the context of XREADGROUP: you want to read the history of this consumer by specifying a proper ID, or use the > ID to get new messages. The $ ID would just return an empty result set.",
                 ));
             }
-            b"+" if keys.rules >= 5 => {
+            b"+" if keys.rules >= version::XREAD_ERROR_TEXTS => {
                 return Err(CommandError::text(
                     "ERR The + ID is meaningless in the context of XREADGROUP: you want to read the history of this consumer by specifying a proper ID, or use the > ID to get new messages. The + ID would just return an empty result set.",
                 ));
@@ -400,7 +405,7 @@ fn position_behind(
     for id in handed {
         // Entries that were removed between the last one and this one count as read.
         let is_next = match rules {
-            5.. => last >= first && !stream.has_gaps_from(last),
+            version::GROUP_LAG.. => last >= first && !stream.has_gaps_from(last),
             _ => !stream.has_gaps_from(*id),
         };
         read = read.filter(|_| is_next).map(|read| read.wrapping_add(1)).or_else(|| stream.ordinal(*id));

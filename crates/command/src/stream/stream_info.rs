@@ -3,6 +3,7 @@
 use slotcast_base::codec::short_len;
 use slotcast_base::id::StreamId;
 use slotcast_base::time::Millis;
+use slotcast_base::version;
 use slotcast_keyspace::locked::Locked;
 use slotcast_keyspace::types::collection::Collection;
 use slotcast_keyspace::types::consumer_group::Group;
@@ -114,7 +115,8 @@ fn stream(keys: &Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
     let is_extended = if count.is_some() { stream.is_extended() } else { stream.producers().is_some() };
     reply.map(9 + usize::from(count.is_none()) + if is_extended { PRODUCER_FIELDS } else { 0 });
     write_number("length", stream.len() as u64, reply);
-    let blocks = if keys.rules < 5 { logged_blocks(stream) } else { stream.blocks() as u64 };
+    let blocks =
+        if keys.rules < version::XINFO_BLOCKS { logged_blocks(stream) } else { stream.blocks() as u64 };
     write_number("radix-tree-keys", blocks, reply);
     write_number("radix-tree-nodes", blocks + 1, reply);
     write_named_id("last-generated-id", marks.last, reply);
@@ -164,7 +166,7 @@ fn write_end(name: &str, entry: Option<Entry<'_>>, reply: &mut Reply<'_>) {
 /// How many entries a group has before it, as far as that can be told.
 fn lag(stream: &Stream, group: &Group, rules: u16) -> Option<u64> {
     let Marks { added, deleted, .. } = stream.marks();
-    if rules >= 5 && stream.first().is_none_or(|first| group.last.max(deleted) < first.id) {
+    if rules >= version::GROUP_LAG && stream.first().is_none_or(|first| group.last.max(deleted) < first.id) {
         return Some(stream.len() as u64);
     }
     let read = group.read.filter(|_| !stream.has_gaps_from(group.last));
@@ -202,11 +204,11 @@ fn write_group(
     reply.bulk(b"consumers");
     reply.array(group.consumers_len());
     for (name, consumer) in group.consumers() {
-        reply.map(4 + usize::from(rules >= 5));
+        reply.map(4 + usize::from(rules >= version::CONSUMER_ACTIVE_TIME));
         reply.bulk(b"name");
         reply.bulk(name);
         write_number("seen-time", consumer.seen, reply);
-        if rules >= 5 {
+        if rules >= version::CONSUMER_ACTIVE_TIME {
             write_time("active-time", consumer.active_at(), reply);
         }
         write_number("pel-count", consumer.len() as u64, reply);
@@ -244,12 +246,12 @@ fn consumers(keys: &Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcom
     let group = stream.group(args.at(3)).ok_or_else(|| no_group(args.at(3), args.at(2)))?;
     reply.array(group.consumers_len());
     for (name, consumer) in group.consumers() {
-        reply.map(3 + usize::from(keys.rules >= 5));
+        reply.map(3 + usize::from(keys.rules >= version::CONSUMER_ACTIVE_TIME));
         reply.bulk(b"name");
         reply.bulk(name);
         write_number("pending", consumer.len() as u64, reply);
         write_number("idle", keys.now().saturating_sub(consumer.seen), reply);
-        if keys.rules >= 5 {
+        if keys.rules >= version::CONSUMER_ACTIVE_TIME {
             write_time("inactive", consumer.active_at().map(|at| keys.now().saturating_sub(at)), reply);
         }
     }

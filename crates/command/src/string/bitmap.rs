@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use fearless_simd::Level;
+use slotcast_base::version;
 use slotcast_keyspace::event::Class;
 use slotcast_keyspace::locked::{Deadline, Locked};
 use slotcast_wire::args::Args;
@@ -145,14 +146,14 @@ fn bitpos(keys: &Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
     };
     let span = match args.len() {
         3 => Ok(Span::ALL),
-        4..=6 => Span::parse(args.from(3), keys.rules >= 5),
+        4..=6 => Span::parse(args.from(3), keys.rules >= version::BIT_RANGE_ERROR_ORDER),
         _ => Err(CommandError::SYNTAX),
     };
     let Some((value, span)) = spanned(keys, args.at(1), span)? else {
         reply.integer(if bit { -1 } else { 0 });
         return Ok(());
     };
-    let range = span.bits(value.len(), keys.rules >= 3);
+    let range = span.bits(value.len(), keys.rules >= version::BITPOS_CLAMPING);
     // Behind a string there are zeros, but not behind an end that was given.
     let behind = (!bit && args.len() < 5 && !range.is_empty()).then_some(range.end);
     reply.integer(find(value, range, bit).or(behind).map_or(-1, |position| position as i64));
@@ -165,7 +166,7 @@ fn spanned<'k>(
     key: &[u8],
     span: Result<Span, CommandError>,
 ) -> Result<Option<(&'k [u8], Span)>, CommandError> {
-    let span = if keys.rules >= 5 { Ok(span?) } else { span };
+    let span = if keys.rules >= version::BIT_RANGE_ERROR_ORDER { Ok(span?) } else { span };
     keys.string(key)?.map(|value| Ok((value, span?))).transpose()
 }
 
@@ -276,7 +277,8 @@ fn combined(operator: &str, strings: &[&[u8]], len: usize) -> Vec<u8> {
 }
 
 fn bitop(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
-    let newer: &[&str] = if keys.rules >= 3 { &["DIFF", "DIFF1", "ANDOR", "ONE"] } else { &[] };
+    let newer: &[&str] =
+        if keys.rules >= version::BITOP_SET_OPERATORS { &["DIFF", "DIFF1", "ANDOR", "ONE"] } else { &[] };
     let mut known = ["AND", "OR", "XOR", "NOT"].iter().chain(newer);
     let operator =
         *known.find(|name| args.at(1).eq_ignore_ascii_case(name.as_bytes())).ok_or(CommandError::SYNTAX)?;

@@ -4,6 +4,7 @@
 //! connection; a version can be kept, passed on, and used by another connection after a failover. So a cache may load a
 //! value, however long that takes, and be sure that it overwrites nothing newer.
 
+use slotcast_base::version;
 use slotcast_keyspace::locked::{Execution, Locked};
 use twox_hash::XxHash3_64;
 
@@ -73,7 +74,7 @@ impl Comparison {
 fn has_version(keys: &Locked<'_>, key: &[u8], wanted: &[u8]) -> bool {
     let version = keys.version(key);
     // An older leader logs whatever a client names, and older replicas take this for a version that no key has.
-    if keys.rules >= vacancy::SINCE && vacancy::is_confirmed(wanted) {
+    if keys.rules >= version::CONFIRMED_VACANCIES && vacancy::is_confirmed(wanted) {
         // The two differ behind a lost entry, where the version is the leader's.
         return vacancy::is_absent(version.as_bytes()) || keys.is_absent(key);
     }

@@ -1,11 +1,10 @@
 //! What must hold for any bytes as a JSON path, a JSON text, a module's RESTORE payload or a chunk of a filter. The property tests and
 //! the fuzz targets share these checks. Each tells whether the input was accepted.
 
-use slotcast_base::version::NEWEST;
+use slotcast_base::version::{self, NEWEST};
 use slotcast_command::execute::execute;
 use slotcast_command::json::path::error::PathError;
 use slotcast_command::json::path::query::Path;
-use slotcast_command::json::semantics::REDIS_SINCE;
 use slotcast_command::needs::needs;
 use slotcast_command::table::row_of;
 use slotcast_keyspace::Keyspace;
@@ -39,8 +38,8 @@ pub fn printed(node: Node<'_>) -> Vec<u8> {
 
 /// Matches are where their locations say, and a legacy path finds what its JSONPath finds.
 pub fn json_path(bytes: &[u8]) -> bool {
-    let Ok(path) = Path::parse(bytes, REDIS_SINCE) else {
-        assert!(Path::parse_for_write(bytes, REDIS_SINCE).is_err());
+    let Ok(path) = Path::parse(bytes, version::REDIS_JSON) else {
+        assert!(Path::parse_for_write(bytes, version::REDIS_JSON).is_err());
         return false;
     };
     let document = parse(DOCUMENT.as_bytes()).expect("JSON");
@@ -48,7 +47,8 @@ pub fn json_path(bytes: &[u8]) -> bool {
     assert!(
         matches.iter().all(|found| document.at(&found.location).is_some_and(|node| node.equals(found.node)))
     );
-    match Path::parse(path.normalized().as_bytes(), REDIS_SINCE).and_then(|path| path.nodes(document.root()))
+    match Path::parse(path.normalized().as_bytes(), version::REDIS_JSON)
+        .and_then(|path| path.nodes(document.root()))
     {
         Ok(nodes) => {
             assert!(nodes.into_iter().map(printed).eq(matches.iter().map(|found| printed(found.node))))

@@ -8,9 +8,9 @@ use proptest::prelude::{any, proptest};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use serde_json::{Value, json};
+use slotcast_base::version;
 use slotcast_command::json::path::error::PathError;
 use slotcast_command::json::path::query::Path;
-use slotcast_command::json::semantics::REDIS_SINCE;
 use slotcast_keyspace::types::document::parse::parse;
 
 const NAMES: [&str; 3] = ["a", "b+", "é"];
@@ -187,7 +187,7 @@ fn agrees_with_the_model(seed: u64) -> Result<(), PathError> {
         let (mut text, mut expected) = (generator.pick(&["$", ""]).to_owned(), vec![(Vec::new(), &value)]);
         while !expected.is_empty() {
             expected = generator.segment(&mut text, expected);
-            let path = Path::parse_for_write(text.as_bytes(), REDIS_SINCE)?;
+            let path = Path::parse_for_write(text.as_bytes(), version::REDIS_JSON)?;
             let (matches, nodes) = (path.find(document.root())?, path.nodes(document.root())?);
             assert_eq!([matches.len(), nodes.len()], [expected.len(); 2], "{text} in {value}");
             for ((found, node), (location, _)) in matches.iter().zip(nodes).zip(&expected) {

@@ -1,5 +1,7 @@
 //! What DUMP gives and RESTORE takes: a value behind its type, the format's version, a checksum.
 
+use slotcast_base::version;
+
 use crate::rdb::checksum::checksum;
 use crate::rdb::dialect::Dialect;
 use crate::rdb::source::{Source, put_length, put_string, put_zeros, read_array, read_string};
@@ -11,7 +13,7 @@ use crate::rdb::value::{
     MODULE_VALUE, REDIS_8_8, REDIS_8_10, VALKEY, VALKEY_9_2, VALKEY_HASH, kind, put_valkey_fields, put_value,
     read_value,
 };
-use crate::types::stream::{EXTENDED_SINCE, Stream};
+use crate::types::stream::Stream;
 use crate::types::value::{Value, ValueRef};
 
 /// The version that is written: Redis 7.0's, which all later ones read.
@@ -28,8 +30,8 @@ const MAX_UNPACKED: u64 = 1 << 30;
 pub(super) fn is_known(version: u16, rules: u16) -> bool {
     match version {
         1..REDIS_8_8 | VALKEY => true,
-        REDIS_8_8 => rules >= 3,
-        REDIS_8_10 | VALKEY_9_2 => rules >= 6,
+        REDIS_8_8 => rules >= version::REDIS_8_8_PAYLOADS,
+        REDIS_8_10 | VALKEY_9_2 => rules >= version::REDIS_8_10_PAYLOADS,
         _ => false,
     }
 }
@@ -102,7 +104,7 @@ fn sealed(mut out: Vec<u8>, version: u16) -> Vec<u8> {
 /// The value of a payload. It is not empty. `rules`: the [version](slotcast_base::version) that says what is known.
 pub fn restore(payload: &[u8], rules: u16) -> Result<Value, Refused> {
     let (value, version) = opened(payload, rules)?;
-    if rules < 6 && is_of_module(payload) {
+    if rules < version::MODULE_PAYLOADS && is_of_module(payload) {
         return Err(Refused::Unfit(Unfit::new("it is of a module's type")));
     }
     read(value, version, rules).map_err(Refused::Unfit)
@@ -138,7 +140,7 @@ pub(super) fn opened(payload: &[u8], rules: u16) -> Result<(&[u8], u16), Refused
     let (value, version) = summed.split_last_chunk().ok_or(Refused::Foreign)?;
     let (sum, version) = (u64::from_le_bytes(*sum), u16::from_le_bytes(*version));
     // Zero stands for no checksum. Redis sends such payloads to its replicas.
-    let is_intact = || (sum == 0 && rules >= 6) || sum == checksum(summed);
+    let is_intact = || (sum == 0 && rules >= version::ZERO_CHECKSUMS) || sum == checksum(summed);
     if !is_known(version, rules) || !is_intact() {
         return Err(Refused::Foreign);
     }
@@ -151,7 +153,7 @@ fn read(mut rest: &[u8], version: u16, rules: u16) -> Result<Value, Unfit> {
     from.rules = rules;
     let [kind] = read_array(from)?;
     let mut value = read_value(kind, version, &Templates::default(), from)?;
-    if rules >= EXTENDED_SINCE {
+    if rules >= version::EXTENDED_STREAMS {
         stream_extension::apply(stream_extension::find(rest)?.as_deref(), &mut value)?;
     }
     if value.is_spent() { Err(Unfit::new("it is empty")) } else { Ok(value) }

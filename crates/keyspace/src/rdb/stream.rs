@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use slotcast_base::id::StreamId;
 use slotcast_base::time::Millis;
+use slotcast_base::version;
 
 use crate::rdb::listpack::{Element, Listpack, read_listpack};
 use crate::rdb::source::{Source, put_length, put_string, read_array, read_length, read_string};
@@ -14,7 +15,7 @@ use crate::rdb::unfit::Unfit;
 use crate::types::collection::Collection;
 use crate::types::consumer_group::{Group, PLACEHOLDER};
 use crate::types::producers::{Message, Producers, Retention};
-use crate::types::stream::{EXTENDED_SINCE, Marks, Stream};
+use crate::types::stream::{Marks, Stream};
 use crate::types::stream_block::Entry;
 
 /// The type that Redis 7.0 writes.
@@ -62,7 +63,7 @@ pub fn read_stream(kind: u8, from: &mut Source<'_>) -> Result<Stream, Unfit> {
             return Err(Unfit::DAMAGED);
         }
     }
-    if kind >= 26 && from.rules < EXTENDED_SINCE {
+    if kind >= 26 && from.rules < version::EXTENDED_STREAMS {
         skip_producers(from)?;
     } else if kind >= 26 {
         let producers = read_producers(from)?;
@@ -169,7 +170,7 @@ fn read_group(kind: u8, stream: Option<&Stream>, from: &mut Source<'_>) -> Resul
         for _ in 0..read_length(from)? {
             let id = id(read_array(from)?);
             let (delivered, times) = pending.remove(&id).ok_or(Unfit::DAMAGED)?;
-            if from.rules >= EXTENDED_SINCE {
+            if from.rules >= version::EXTENDED_STREAMS {
                 group.nack(id, times);
             } else {
                 group.join(PLACEHOLDER, delivered);

@@ -22,9 +22,6 @@ use crate::types::producers::{Producers, Retention};
 use crate::types::stream_block::{Block, Entry};
 use crate::types::stream_parts::{self, Part, PartWriter};
 
-/// The [version](slotcast_base::version) that has added idempotent producers, XNACK and `XREADGROUP … CLAIM`.
-pub const EXTENDED_SINCE: u16 = 7;
-
 /// See the module's documentation. One pointer: most values are no streams.
 #[derive(Clone, Debug, Default)]
 pub struct Stream(Box<State>);

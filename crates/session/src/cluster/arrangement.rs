@@ -5,9 +5,10 @@
 //! wish, what it is doing.
 
 use slotcast_base::id::NodeId;
+use slotcast_base::version;
 use slotcast_command::error::CommandError;
 use slotcast_topology::Topology;
-use slotcast_topology::arrangement::{MAX_COPIES, MAX_SHARDS, SINCE, Wish};
+use slotcast_topology::arrangement::{MAX_COPIES, MAX_SHARDS, Wish};
 use slotcast_topology::change::Change;
 use slotcast_topology::planning::next;
 use slotcast_topology::view::View;
@@ -125,7 +126,7 @@ fn had_left(view: &View, id: &[u8]) -> Result<NodeId, CommandError> {
 }
 
 fn check(view: &View, wish: &Wish, command: &'static str) -> Result<(), CommandError> {
-    if view.topology.version < SINCE {
+    if view.topology.version < version::ARRANGEMENTS {
         return Err(CommandError::too_new(command));
     }
     let stays = |id: &NodeId| !wish.without.contains(id);

@@ -8,9 +8,10 @@
 use std::collections::BTreeMap;
 
 use slotcast_base::id::{GroupId, NodeId};
+use slotcast_base::version;
 use slotcast_command::error::CommandError;
 use slotcast_topology::change::Change;
-use slotcast_topology::migrations::{Migration, Ranges, SINCE, State, Wanted, contains, each};
+use slotcast_topology::migrations::{Migration, Ranges, State, Wanted, contains, each};
 use slotcast_topology::view::View;
 use slotcast_wire::args::Args;
 use slotcast_wire::number::parse_i64;
@@ -31,7 +32,7 @@ fn error(text: String) -> CommandError {
 /// MIGRATESLOTS SLOTSRANGE first last [first last ...] NODE id [SLOTSRANGE ...]
 pub fn migrate(_: &mut Session, context: &Context, args: Args<'_>, _: &mut Reply<'_>) -> Answer {
     let view = view(context)?;
-    if view.topology.version < SINCE {
+    if view.topology.version < version::SLOT_MIGRATIONS {
         return Err(CommandError::too_new("cluster|migrateslots"));
     }
     let mut words = args.from(2).iter();

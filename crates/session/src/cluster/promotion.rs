@@ -4,9 +4,9 @@
 //! go on. With FORCE the region goes on alone (`meta/alone`), for when home is gone. CLUSTER RECOVER FORCE has home itself go on
 //! with the copies that it has left.
 
+use slotcast_base::version;
 use slotcast_command::error::CommandError;
 use slotcast_topology::change::Change;
-use slotcast_topology::regions::SINCE;
 use slotcast_topology::view::View;
 use slotcast_wire::args::Args;
 use slotcast_wire::reply::Reply;
@@ -66,7 +66,7 @@ const NEEDS_FORCE: CommandError = CommandError::text(
 fn check(view: &View, region: &str, is_forced: bool) -> Result<(), CommandError> {
     let error = |why: String| Err(CommandError(format!("ERR {why}").into()));
     let topology = &view.topology;
-    if topology.version < SINCE {
+    if topology.version < version::REGIONS {
         return Err(CommandError::too_new("cluster|promote"));
     }
     let mut there = topology.nodes.iter().filter(|(_, node)| node.region == region).peekable();

@@ -1,9 +1,10 @@
 //! CLUSTER SKIPENTRY: has all replicas of a shard leave out an entry of its log that panics when it is applied.
 
 use slotcast_base::id::GroupId;
+use slotcast_base::version;
 use slotcast_command::error::CommandError;
 use slotcast_topology::change::Change;
-use slotcast_topology::skips::{SINCE, Skip};
+use slotcast_topology::skips::Skip;
 use slotcast_wire::args::Args;
 use slotcast_wire::number::parse_i64;
 use slotcast_wire::reply::Reply;
@@ -21,7 +22,7 @@ pub fn skip_entry(
     _: &mut Reply<'_>,
 ) -> Result<Verdict, CommandError> {
     let view = view(context)?;
-    if view.topology.version < SINCE {
+    if view.topology.version < version::ENTRY_SKIPS {
         return Err(CommandError::too_new("cluster|skipentry"));
     }
     let skip = Skip {

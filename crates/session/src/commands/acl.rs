@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use rand::Rng;
 use slotcast_base::timed_io::TimedIo;
+use slotcast_base::version;
 use slotcast_command::error::CommandError;
 use slotcast_command::spec::Flags;
 use slotcast_config::setting::PubsubDefault;
-use slotcast_topology::accounts::{Cause, FILED_SINCE, Filing, to_text};
+use slotcast_topology::accounts::{Cause, Filing, to_text};
 use slotcast_wire::args::Args;
 use slotcast_wire::number::parse_i64;
 use slotcast_wire::reply::Reply;
@@ -243,7 +244,7 @@ fn load(session: &mut Session, context: &Context, _: Args<'_>, reply: &mut Reply
     // Then `default` gets the password of a CONFIG SET, which no file has. The other users are confirmed a moment later.
     let is_transient = !rules.contains_key(DEFAULT)
         && context.config.live().requirepass != context.config.configured.requirepass;
-    let view = context.view().filter(|view| view.topology.version >= FILED_SINCE && !is_transient);
+    let view = context.view().filter(|view| view.topology.version >= version::ACL_FILINGS && !is_transient);
     let filing = view.map(|view| Filing {
         node: view.me,
         cause: Cause::Load,
@@ -286,7 +287,7 @@ fn denies_absent_category(wish: &Wish) -> bool {
 /// Works a change of the users out and applies it; in a cluster the connection waits for that.
 fn fulfil(session: &mut Session, context: &Context, wish: Wish, reply: &mut Reply<'_>) -> Ran {
     if context.users.are_replicated() {
-        if context.view().is_some_and(|view| view.topology.version < absent::SINCE)
+        if context.view().is_some_and(|view| view.topology.version < version::ACL_ABSENT_NAMES)
             && denies_absent_category(&wish)
         {
             return Err(CommandError::text("ERR This category can be named once all nodes are upgraded"));

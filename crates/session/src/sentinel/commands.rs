@@ -1,10 +1,10 @@
 //! The commands of the Sentinel port: which ordinary ones it has, and those that only it has or that answer differently there.
 
 use slotcast_base::glob;
+use slotcast_base::version;
 use slotcast_command::error::CommandError;
 use slotcast_command::spec::Flags;
 use slotcast_topology::change::Change;
-use slotcast_topology::standalone::MASTER_SINCE;
 use slotcast_wire::args::Args;
 use slotcast_wire::reply::Reply;
 
@@ -216,7 +216,7 @@ fn check_quorum(session: &mut Session, context: &Context, args: Args<'_>, reply:
 fn fail_over(session: &mut Session, context: &Context, args: Args<'_>, _: &mut Reply<'_>) -> Ran {
     const NO_SUCCESSOR: CommandError = CommandError::text("NOGOODSLAVE No suitable replica to promote");
     let Deployment { master, view, .. } = named(session, context, args)?.ok_or(NO_SUCCESSOR)?;
-    if view.topology.version < MASTER_SINCE {
+    if view.topology.version < version::SENTINEL_MASTER {
         return Err(CommandError::too_new("sentinel|failover"));
     }
     let leader = view.topology.shards.keys().next().and_then(|first| view.leader(*first));

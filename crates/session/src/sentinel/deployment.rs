@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use slotcast_base::id::NodeId;
+use slotcast_base::version;
 use slotcast_topology::Ports;
 use slotcast_topology::view::View;
 
@@ -10,8 +11,6 @@ use crate::Session;
 use crate::cluster::naming::Naming;
 use crate::context::Context;
 
-/// The version from which a replica port serves the clients of Sentinels.
-const REPLICAS_SINCE: u16 = 6;
 /// Milliseconds after its start in which a node may miss the master only because it has yet to meet it. node-redis stops for a
 /// second whenever it is told that the master is down.
 const MEETING: u64 = 1000;
@@ -69,7 +68,9 @@ impl Deployment {
         master.is_down = known.is_none();
 
         let mut replicas = Vec::new();
-        for id in topology.staying().filter(|id| *id != named && topology.version >= REPLICAS_SINCE) {
+        for id in
+            topology.staying().filter(|id| *id != named && topology.version >= version::SENTINEL_REPLICAS)
+        {
             let node = topology.nodes.get(&id).filter(|node| !node.standalone.sentinel.are_none());
             if let Some(mut replica) = node.and_then(|node| instance(id, node.replica_ports)) {
                 replica.is_down |= view.stopping.contains(&id) || id == view.me && master.is_down;

@@ -1,9 +1,6 @@
 //! The commands and categories of Redis and Valkey that slotcast lacks. Rules and `rename-command` may name them, to no effect, so
 //! that a Redis's users move in as they are while a misspelt name is still refused.
 
-/// Nodes of earlier versions take all commands from a user who is denied a category that they do not know.
-pub const SINCE: u16 = 5;
-
 /// Whole names in lower case.
 #[rustfmt::skip] // by subject
 const NAMES: &[&str] = &[

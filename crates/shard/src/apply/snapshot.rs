@@ -12,6 +12,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use slotcast_base::codec::take;
 use slotcast_base::log_clock::{LogTime, Setback};
+use slotcast_base::version;
 use slotcast_keyspace::Keyspace;
 use slotcast_keyspace::databases::MAX_DATABASES;
 use slotcast_keyspace::import::ImportStatus;
@@ -169,8 +170,6 @@ impl Keys {
 
 /// A snapshot is put together beside the replica's keys while one of the two has at most so many bytes.
 const MAX_BESIDE: u64 = 4 << 20;
-/// Since this [version](slotcast_base::version) any leader sends a snapshot to a member that has dropped its keys.
-const VACANT_SINCE: u16 = 6;
 
 /// A snapshot of the shard on its way in.
 struct StagedShard {
@@ -237,7 +236,8 @@ impl Staged for StagedShard {
     fn needs_room(&self) -> Option<u64> {
         let are_large = self.bytes > MAX_BESIDE && self.shard.keyspace.total_bytes() > MAX_BESIDE;
         // Entry 0 proves no lag, so a member without files then keeps its keys.
-        let is_understood = self.shard.proposer().is_some_and(|proposer| proposer.version() >= VACANT_SINCE);
+        let is_understood =
+            self.shard.proposer().is_some_and(|proposer| proposer.version() >= version::SNAPSHOTS_FOR_VACANT);
         self.head.filter(|_| are_large).map(|head| if is_understood { head.index } else { 0 })
     }
 

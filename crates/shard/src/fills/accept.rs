@@ -2,6 +2,7 @@
 
 #[cfg(feature = "broken")]
 use slotcast_base::broken::{Rule, breaks};
+use slotcast_base::version;
 use slotcast_keyspace::effect::Nobody;
 use slotcast_keyspace::locked::{Locked, Needs};
 use slotcast_wire::slot::SLOTS;
@@ -10,7 +11,6 @@ use tokio::time::Instant;
 use crate::Shard;
 use crate::fills::backlog::{BatchId, Fill};
 use crate::fills::pending_writes::KeyHash;
-use crate::log::proposal::FENCE_SINCE;
 
 impl Shard {
     /// Takes a request that sets `key` and cannot fail; the caller then acknowledges it. `None`: it has to wait for a quorum.
@@ -18,7 +18,9 @@ impl Shard {
         let proposer = self.lend_proposer();
         let proposer = proposer.as_ref().filter(|_| self.history.outdated().is_none())?;
         // The next leader has to fence it off, and knows only the databases that the log has shown it.
-        if proposer.version() < FENCE_SINCE || self.keyspace.number > 0 && self.keyspace.usage().keys == 0 {
+        if proposer.version() < version::EARLY_FILLS
+            || self.keyspace.number > 0 && self.keyspace.usage().keys == 0
+        {
             return None;
         }
         // Held to the end, so a write that is no longer pending was applied before the look at the key.

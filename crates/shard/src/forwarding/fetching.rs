@@ -3,8 +3,6 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-/// Nodes know parts of outcomes since this [version](slotcast_base::version).
-pub const PARTS_SINCE: u16 = 6;
 /// Bytes of a part.
 pub const PART_BYTES: usize = 1 << 20;
 /// Bytes that are asked for and have not come. Further parts wait.

@@ -9,6 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use slotcast_base::id::GroupId;
+use slotcast_base::version;
 use slotcast_command::script::run::Caller;
 use slotcast_command::script::tally::Tally;
 use slotcast_wire::request::{Limits, Parsed, Request, RequestParser};
@@ -19,7 +20,6 @@ use crate::asker::{Asker, PieceReply};
 use crate::forwarding::errand::{Errand, Script, TAG, Write};
 use crate::forwarding::fetching::Fetching;
 use crate::forwarding::outcome::{Outcome, TALLY, Told};
-use crate::forwarding::span::POSITIONS_SINCE;
 use crate::forwarding::tag::{Marks, QUESTIONS, Tag};
 use crate::log::mailbox::{ReturnAddress, send_all};
 use crate::log::piece::{Piece, PieceStep, outcome_timeout};
@@ -34,8 +34,6 @@ const INDEX_PAUSE: Duration = Duration::from_secs(2);
 const MESSAGE_BYTES: usize = 256 << 10;
 /// For so long a popped element is offered to its shard's leaders, since no client could repeat that write. Then it is lost.
 pub const PUT_BACK_PATIENCE: Duration = Duration::from_secs(60);
-/// Leaders know [queries](Tag::is_query) since this [version](slotcast_base::version).
-const QUERIES_SINCE: u16 = 6;
 
 /// See the module's documentation.
 pub struct Outbound {
@@ -106,7 +104,7 @@ impl Outbound {
     /// reply needs a place among this replica's entries.
     pub fn sends_queries(&self, asker: Asker) -> bool {
         let needs_place = !self.is_relayed && (asker.tracking || asker.stamped);
-        asker.is_forwarded && !needs_place && self.version.load(Relaxed) >= QUERIES_SINCE
+        asker.is_forwarded && !needs_place && self.version.load(Relaxed) >= version::FORWARDED_QUERIES
     }
 
     /// Whether these steps are one.
@@ -122,8 +120,9 @@ impl Outbound {
             .steps
             .iter()
             .map_while(|step| if let PieceStep::Read(args) = step { Some(args.encoded()) } else { None });
-        let is_stamped =
-            self.is_relayed && piece.asker.stamped && self.version.load(Relaxed) >= POSITIONS_SINCE;
+        let is_stamped = self.is_relayed
+            && piece.asker.stamped
+            && self.version.load(Relaxed) >= version::RELAYED_POSITIONS;
         if self.is_relayed && reads.clone().count() == piece.steps.len() {
             let (proto, database) = (piece.proto, piece.database);
             let bytes =

@@ -8,8 +8,6 @@ use crate::forwarding::fields::{put_list, read_flag, read_list, read_number};
 
 /// Among [`Told::messages`], the first byte of what is no request but a script's [`Tally`](slotcast_command::script::tally::Tally).
 pub const TALLY: u8 = 0;
-/// Senders know that since this [version](slotcast_base::version). Until then the leader counts.
-pub const TALLY_SINCE: u16 = 6;
 
 /// Replies, and what goes with them.
 #[derive(Debug, Default, PartialEq, Eq)]

@@ -7,9 +7,6 @@ use slotcast_base::codec::{Malformed, put_short, put_short_bytes, read_short, re
 
 use crate::forwarding::fields::{put_list, read_list, read_number};
 
-/// Leaders keep other nodes' blocked requests in their queues since this [version](slotcast_base::version).
-pub const QUEUES_SINCE: u16 = 6;
-
 /// From the node. One without changes is a poll: it has no number, and is answered when there is a new turn, or after a while.
 #[derive(Debug, PartialEq, Eq)]
 pub struct QueueUpdate<'a> {

@@ -4,9 +4,6 @@
 
 use slotcast_base::codec::{put_short, read_short};
 
-/// Since this [version](slotcast_base::version) leaders stamp relayed replies and let their invalidation logs be mirrored.
-pub const POSITIONS_SINCE: u16 = 6;
-
 /// See the module's documentation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Span {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use slotcast_base::version::NEWEST;
+use slotcast_base::version::{self, NEWEST};
 use slotcast_command::argument::is_word;
 use slotcast_command::dialect::resolve;
 use slotcast_command::error::{CommandError, Outcome};
@@ -26,7 +26,7 @@ use slotcast_wire::slot::SLOTS;
 use smallvec::SmallVec;
 
 use crate::asker::Occasion;
-use crate::import::directive::{self, Checks, Directives};
+use crate::import::directive::{Checks, Directives};
 use crate::unit::{Resolved, seed_of};
 
 /// A batch with more slots locks all of them, which costs less than to search among the locked ones for each key.
@@ -90,7 +90,7 @@ impl<'a> Batch<'a> {
                 None if is_word(args.name(), "select") && args.len() == 2 => {
                     batch.selected = database(args.at(1), count).map_err(failed)?;
                 }
-                None if rules >= directive::SINCE && Directives::include(args.name()) => {
+                None if rules >= version::IMPORT_DIRECTIVES && Directives::include(args.name()) => {
                     batch.directives.read(args).map_err(failed)?
                 }
                 row => {
@@ -141,7 +141,7 @@ impl<'a> Batch<'a> {
     /// The version that a replica must know in order to apply the batch.
     pub fn version(&self) -> u16 {
         let writes = self.writes.iter().filter_map(|write| Some(write.command?.version_of(write.args())));
-        writes.chain(self.directives.are_used.then_some(directive::SINCE)).max().unwrap_or(0)
+        writes.chain(self.directives.are_used.then_some(version::IMPORT_DIRECTIVES)).max().unwrap_or(0)
     }
 
     /// Whether the shard `owns` the slots of all keys. An error names one that it does not.

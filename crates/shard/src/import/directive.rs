@@ -9,8 +9,6 @@ use slotcast_keyspace::locked::Locked;
 use slotcast_keyspace::refusals::{Refusals, TOO_LONG};
 use slotcast_wire::args::Args;
 
-/// The first version that knows directives, and stores refusals.
-pub const SINCE: u16 = 7;
 /// Bytes of a key that an example quotes.
 const QUOTED_BYTES: usize = 100;
 

@@ -3,9 +3,10 @@
 //! Only the leader compares keys, while no entry is under way. The entry says how far the log was then, so whether it counts follows
 //! from the log alone: a replica whose keys are damaged, or that has lost an earlier entry, decides as all others do.
 
+use slotcast_base::version;
 use slotcast_keyspace::overlay::Fingerprint;
 
-use crate::log::proposal::{FOLLOWS_SINCE, put_follows, put_unchanged};
+use crate::log::proposal::{put_follows, put_unchanged};
 
 /// As [`Unit::Follows`](crate::log::proposal::Unit::Follows)'s `unseen`: the entry is void.
 pub const VOID: u64 = 0;
@@ -27,7 +28,7 @@ pub struct Condition {
 impl Condition {
     /// Whether the log has a position for it. Version 5 has the fingerprints, and each replica compares its own keys.
     pub fn is_positional(&self) -> bool {
-        self.rules >= FOLLOWS_SINCE
+        self.rules >= version::POSITION_CONDITIONS
     }
 
     /// Appends its unit. It is known to hold before the entry with the index `unseen`.

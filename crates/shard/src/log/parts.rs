@@ -19,21 +19,15 @@ use std::collections::VecDeque;
 
 use slotcast_base::codec::{Malformed, put_u32, read_bytes, read_u32, take};
 use slotcast_base::log_clock::LogTime;
-use slotcast_base::version::understood;
+use slotcast_base::version::{self, understood};
 
-use crate::log::proposal::{FOLLOWS_SINCE, begin, header_len, set_unseen};
+use crate::log::proposal::{begin, header_len, set_unseen};
 
 /// Bytes of units in one part, but the last; entries of more than that are cut. Who reads them counts on it.
 pub const PART_BYTES: usize = 1 << 20;
 
 /// Bytes of units that can go in parts: their length and a header's has to fit 32 bits. More are refused.
 pub const MAX_BYTES: usize = u32::MAX as usize - header_len();
-
-/// Nodes know parts since this [version](slotcast_base::version); before, long entries go whole.
-pub const SINCE: u16 = 2;
-
-/// Since this one parts say by which version's rules their entry executes.
-const RULES_SINCE: u16 = 4;
 
 const PART: u8 = 2;
 const PART_WITH_RULES: u8 = 7;
@@ -46,7 +40,7 @@ pub fn cut(version: u16, units: &[u8]) -> VecDeque<Vec<u8>> {
     let part = |(bytes, offset): (&[u8], u32)| {
         let mut part = Vec::with_capacity(STAMP.end + 10 + bytes.len());
         part.resize(STAMP.end, 0);
-        if version >= RULES_SINCE {
+        if version >= version::PARTS_WITH_RULES {
             part[0] = PART_WITH_RULES;
             part.extend_from_slice(&version.to_le_bytes());
         } else {
@@ -116,8 +110,8 @@ impl Unfinished {
     pub fn take<'a>(&mut self, term: u64, entry: &'a [u8]) -> Option<Cow<'a, [u8]>> {
         self.enter(term);
         let added = match entry {
-            [PART, part @ ..] if understood() >= SINCE => self.add(part, false),
-            [PART_WITH_RULES, part @ ..] if understood() >= RULES_SINCE => self.add(part, true),
+            [PART, part @ ..] if understood() >= version::ENTRY_PARTS => self.add(part, false),
+            [PART_WITH_RULES, part @ ..] if understood() >= version::PARTS_WITH_RULES => self.add(part, true),
             _ => return Some(entry.into()),
         };
         // One that cannot be read is the caller's to complain about.
@@ -126,14 +120,15 @@ impl Unfinished {
 
     fn add<'a>(&mut self, mut part: &[u8], has_rules: bool) -> Result<Option<Cow<'a, [u8]>>, Malformed> {
         let (time, seed) = (take(&mut part)?, take(&mut part)?);
-        let rules = if has_rules { u16::from_le_bytes(take(&mut part)?) } else { SINCE };
+        let rules = if has_rules { u16::from_le_bytes(take(&mut part)?) } else { version::ENTRY_PARTS };
         if rules > understood() {
             return Err(Malformed);
         }
         let (offset, length) = (read_u32(&mut part)? as usize, read_u32(&mut part)? as usize);
         let left = length.saturating_sub(offset);
         let (part, mut rest) = part.split_at_checked(PART_BYTES.min(left)).ok_or(Malformed)?;
-        let has_unseen = !rest.is_empty() && left <= PART_BYTES && understood() >= FOLLOWS_SINCE;
+        let has_unseen =
+            !rest.is_empty() && left <= PART_BYTES && understood() >= version::POSITION_CONDITIONS;
         let unseen = has_unseen.then(|| take(&mut rest).map(u64::from_le_bytes)).transpose()?;
         let preamble = if has_unseen && !rest.is_empty() { read_bytes(&mut rest)? } else { &[] };
         if offset % PART_BYTES != 0 || !rest.is_empty() {
@@ -206,14 +201,14 @@ mod tests {
 
     fn whole(units: &[u8], time: u64, seed: u64) -> Vec<u8> {
         let mut entry = Vec::new();
-        begin(SINCE, LogTime(time), seed, &mut entry);
+        begin(version::ENTRY_PARTS, LogTime(time), seed, &mut entry);
         entry.extend_from_slice(units);
         entry
     }
 
     /// The parts of [`units`], stamped 1, 2, 3.
     fn parts() -> Vec<Vec<u8>> {
-        let mut parts = Vec::from(cut(SINCE, &units()));
+        let mut parts = Vec::from(cut(version::ENTRY_PARTS, &units()));
         (1..).zip(&mut parts).for_each(|(time, part)| stamp(part, LogTime(time), time * 10));
         parts
     }

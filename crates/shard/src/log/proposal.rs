@@ -39,7 +39,7 @@ use slotcast_base::codec::{Malformed, put_bytes, put_short, put_u32, read_bytes,
 use slotcast_base::id::TransferId;
 use slotcast_base::log_clock::{LogTime, Shift};
 use slotcast_base::time::Millis;
-use slotcast_base::version::{FIRST, understood};
+use slotcast_base::version::{self, FIRST, understood};
 use slotcast_keyspace::memory::slot::KeyVersion;
 use slotcast_keyspace::overlay::Fingerprint;
 use slotcast_raft::proposal::VITAL;
@@ -70,32 +70,18 @@ const TRANSFER: u8 = 5;
 const VITAL_TRANSFER: u8 = 6;
 const PERMIT: u8 = 7;
 const EVICT_UNCHANGED: u8 = 8;
-/// Nodes know [`Unit::EvictUnchanged`] since this [version](slotcast_base::version).
-pub const EVICT_UNCHANGED_SINCE: u16 = 5;
 const SHIFT: u8 = 9;
-/// Nodes know [`Unit::Shift`], and times that count shifts, since this version.
-pub const SHIFT_SINCE: u16 = 5;
 const UNCHANGED: u8 = 10;
 const EFFECTS: u8 = 11;
-/// Nodes know [`Unit::Unchanged`] and [`Unit::Effects`] since this version: from then on scripts run once.
-pub const EFFECTS_SINCE: u16 = 5;
 const SELECTION: u8 = 12;
 const TAG: u8 = 13;
 const ANSWER: u8 = 14;
-/// Nodes know [`Unit::Selection`], [`Unit::Tag`] and [`Unit::Answer`] since this version.
-pub const FORWARDING_SINCE: u16 = 5;
 const FOLLOWS: u8 = 15;
-/// Nodes know [`Unit::Follows`] since this version, and write it in place of [`Unit::Unchanged`].
-pub const FOLLOWS_SINCE: u16 = 6;
 /// No unit has this kind: see [`crate::script::renewal`].
 pub(crate) const READS_BETWEEN: u8 = 16;
 const FENCE: u8 = 17;
-/// Nodes know [`Unit::Fence`] since this version; there are no early fills before.
-pub const FENCE_SINCE: u16 = 6;
 const PREAMBLE: u8 = 18;
 const EVICT_UP_TO: u8 = 19;
-/// Nodes know preambles and [`Unit::EvictUpTo`] since this version.
-pub const PREAMBLE_SINCE: u16 = 6;
 /// Among the slots of [`Unit::Unchanged`], this bit makes a number that of a database.
 pub const DATABASE_BIT: u16 = 1 << 15;
 const HEADER: usize = 1 + 8 + 8;
@@ -412,7 +398,7 @@ impl<'a> Units<'a> {
 
     /// Takes the preamble in front of an entry's units, if it has one.
     pub fn take_preamble(&mut self) -> Option<&'a [u8]> {
-        let mut rest = self.0.strip_prefix(&[PREAMBLE]).filter(|_| understood() >= PREAMBLE_SINCE)?;
+        let mut rest = self.0.strip_prefix(&[PREAMBLE]).filter(|_| understood() >= version::PREAMBLES)?;
         read_bytes(&mut rest).ok().inspect(|_| self.0 = rest)
     }
 
@@ -479,32 +465,32 @@ fn read_unit<'a>(from: &mut &'a [u8]) -> Result<Unit<'a>, Malformed> {
         PERMIT => Ok(Unit::Permit(body)),
         EXPIRE => read_keys(body).map(Unit::Expire),
         EVICT => read_keys(body).map(Unit::Evict),
-        EVICT_UNCHANGED if understood() >= EVICT_UNCHANGED_SINCE => {
+        EVICT_UNCHANGED if understood() >= version::EVICT_UNCHANGED => {
             read_victims(body).map(Unit::EvictUnchanged)
         }
-        EVICT_UP_TO if understood() >= PREAMBLE_SINCE => read_victims(body).map(Unit::EvictUpTo),
+        EVICT_UP_TO if understood() >= version::PREAMBLES => read_victims(body).map(Unit::EvictUpTo),
         BEGIN_HISTORY => {
             let mut next = || take(&mut body).map(u64::from_le_bytes);
             Ok(Unit::BeginHistory { after: next()?, lineage: next()? })
         }
-        SHIFT if understood() >= SHIFT_SINCE => {
+        SHIFT if understood() >= version::CLOCK_SHIFTS => {
             let after = u64::from_le_bytes(take(&mut body)?);
             Ok(Unit::Shift(Shift { after, by: i64::from_le_bytes(take(&mut body)?) }))
         }
-        FENCE if understood() >= FENCE_SINCE => Ok(Unit::Fence),
-        UNCHANGED if understood() >= EFFECTS_SINCE => read_unchanged(body),
-        FOLLOWS if understood() >= FOLLOWS_SINCE => {
+        FENCE if understood() >= version::EARLY_FILLS => Ok(Unit::Fence),
+        UNCHANGED if understood() >= version::SCRIPT_EFFECTS => read_unchanged(body),
+        FOLLOWS if understood() >= version::POSITION_CONDITIONS => {
             let mut next = || take(&mut body).map(u64::from_le_bytes);
             Ok(Unit::Follows { unseen: next()?, shifts: next()? })
         }
-        EFFECTS if understood() >= EFFECTS_SINCE => {
+        EFFECTS if understood() >= version::SCRIPT_EFFECTS => {
             let (now, seed) = (u64::from_le_bytes(take(&mut body)?), u64::from_le_bytes(take(&mut body)?));
             let texts = (0..read_u32(&mut body)?).map(|_| read_bytes(&mut body)).collect::<Result<_, _>>()?;
             Ok(Unit::Effects(Effects { now, seed, texts, requests: body }))
         }
-        SELECTION if understood() >= FORWARDING_SINCE => Selection::read(body).map(Unit::Selection),
-        TAG if understood() >= FORWARDING_SINCE => Tag::read(&mut body).map(Unit::Tag),
-        ANSWER if understood() >= FORWARDING_SINCE => Ok(Unit::Answer(body)),
+        SELECTION if understood() >= version::FORWARDING => Selection::read(body).map(Unit::Selection),
+        TAG if understood() >= version::FORWARDING => Tag::read(&mut body).map(Unit::Tag),
+        ANSWER if understood() >= version::FORWARDING => Ok(Unit::Answer(body)),
         TRANSFER | VITAL_TRANSFER => Ok(Unit::Transfer(body)),
         _ => Err(Malformed),
     }

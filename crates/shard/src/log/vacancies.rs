@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use foldhash::HashSet;
+use slotcast_base::version;
 use slotcast_command::needs::named_keys;
 use slotcast_command::vacancy;
 use slotcast_keyspace::Keyspace;
@@ -181,7 +182,7 @@ impl UnderWay {
 /// Whether an entry or a part executes by rules that honour a confirmed version. The cluster's may have risen since it was formed.
 pub(crate) fn may_confirm(entry: &[u8]) -> bool {
     let rules = parts::rules(entry).or_else(|| decode(entry).ok().map(|(rules, ..)| rules));
-    rules.is_some_and(|rules| rules >= vacancy::SINCE)
+    rules.is_some_and(|rules| rules >= version::CONFIRMED_VACANCIES)
 }
 
 /// Confirms those whose keys no applied entry has touched. Whether there were any.
@@ -221,7 +222,7 @@ mod tests {
 
     #[test]
     fn nothing_is_confirmed_in_what_was_formed_before_the_upgrade() {
-        for rules in parts::SINCE..=NEWEST {
+        for rules in version::ENTRY_PARTS..=NEWEST {
             let mut whole = Vec::new();
             begin(rules, LogTime(1), 1, &mut whole);
             let last_part = parts::cut(rules, &vec![6; PART_BYTES + 1]).pop_back().unwrap();

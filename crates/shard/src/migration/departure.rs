@@ -12,6 +12,7 @@ use std::sync::{Arc, Weak};
 
 use slotcast_base::id::TransferId;
 use slotcast_base::log_clock::LogTime;
+use slotcast_base::version;
 use slotcast_command::needs::needs;
 use slotcast_command::spec::Command;
 use slotcast_keyspace::Keyspace;
@@ -20,7 +21,6 @@ use slotcast_keyspace::rdb::payload::dump_libraries;
 use slotcast_keyspace::reclaim::eviction::Cause;
 use slotcast_keyspace::snapshot::ahead::Lost;
 use slotcast_keyspace::snapshot::cut::{Cut, cut_slot};
-use slotcast_topology::migrations::SINCE;
 use slotcast_tracking::slots::Slots;
 use slotcast_wire::args::{Args, OwnedArgs};
 use slotcast_wire::slot::slot_of;
@@ -150,8 +150,8 @@ impl Departure {
             let (rules, words): (u16, &[&[u8]]) = match (library.logged(), replaces) {
                 ([], true) => (library.restorable_since(), &[b"FUNCTION", b"RESTORE", &dump, b"REPLACE"]),
                 ([], false) => (library.restorable_since(), &[b"FUNCTION", b"RESTORE", &dump]),
-                (_, true) => (SINCE, &[b"FUNCTION", b"LOAD", b"REPLACE", &library.text]),
-                (_, false) => (SINCE, &[b"FUNCTION", b"LOAD", &library.text]),
+                (_, true) => (version::SLOT_MIGRATIONS, &[b"FUNCTION", b"LOAD", b"REPLACE", &library.text]),
+                (_, false) => (version::SLOT_MIGRATIONS, &[b"FUNCTION", b"LOAD", &library.text]),
             };
             self.lend(keyspace, slot, rules, words);
         }

@@ -22,7 +22,7 @@
 use slotcast_base::codec::{Malformed, put_bytes, put_u32, read_bytes, read_u32, take};
 use slotcast_base::id::TransferId;
 use slotcast_base::time::Millis;
-use slotcast_base::version::understood;
+use slotcast_base::version::{self, understood};
 use slotcast_tracking::slots::Slots;
 
 use crate::migration::ownership::{put_id, put_slots, read_id, read_slots};
@@ -31,12 +31,6 @@ const SLOT: u8 = 0;
 const ENTRY: u8 = 1;
 const FUNCTION: u8 = 2;
 const MORE: u8 = 3;
-
-/// Nodes know [`Piece::More`] since this [version](slotcast_base::version).
-pub const MORE_SINCE: u16 = 5;
-
-/// Nodes know [`TransferStep::Reconcile`] since this version.
-pub const RECONCILE_SINCE: u16 = 6;
 
 /// What a log says of a transfer.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -119,7 +113,9 @@ pub fn read_step(mut from: &[u8]) -> Result<(TransferId, TransferStep<'_>), Malf
             pieces: std::mem::take(&mut from),
         },
         [5] => TransferStep::Refuse,
-        [6] if understood() >= RECONCILE_SINCE => TransferStep::Reconcile(read_slots(&mut from)?),
+        [6] if understood() >= version::SLOT_RECONCILIATION => {
+            TransferStep::Reconcile(read_slots(&mut from)?)
+        }
         _ => return Err(Malformed),
     };
     if from.is_empty() { Ok((id, step)) } else { Err(Malformed) }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use slotcast_base::codec::put_bytes;
+use slotcast_base::version;
 use slotcast_command::argument::is_word;
 use slotcast_command::execute::{execute, execute_across};
 use slotcast_command::keys::sort::{read_for_by, read_for_get};
@@ -23,7 +24,6 @@ use slotcast_wire::slot::{SLOTS, slot_of};
 
 use crate::Shard;
 use crate::asker::{Asker, Occasion};
-use crate::forwarding::outcome::TALLY_SINCE;
 use crate::log::condition::Condition;
 use crate::log::proposal::{DATABASE_BIT, Effects, put_answer, put_effects};
 use crate::log::proposer::Head;
@@ -435,7 +435,7 @@ impl Draft {
 
 /// Appends what the sender of a forwarded job is to answer and to count. `rules`: the version that all nodes know.
 pub fn put_told((job, answer): (&Job, &Answer), has_effects: bool, rules: u16, out: &mut Vec<u8>) {
-    let tally = if rules < TALLY_SINCE {
+    let tally = if rules < version::SCRIPT_TALLIES {
         answer.tally.report(&*job.caller);
         Vec::new()
     } else {

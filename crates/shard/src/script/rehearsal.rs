@@ -13,10 +13,10 @@ use std::sync::atomic::Ordering;
 use foldhash::HashSet;
 use slotcast_base::log_clock::LogTime;
 use slotcast_base::time::Millis;
+use slotcast_base::version;
 use slotcast_command::needs::needs;
 use slotcast_command::script::run::{Among, Caller, Halt, Look, Progress, Setting, Stage};
 use slotcast_command::script::source::Texts;
-use slotcast_command::vacancy;
 use slotcast_keyspace::locked::{Execution, Lookups, Needs};
 use slotcast_keyspace::memory::slot::KeyVersion;
 use slotcast_keyspace::reclaim::eviction::Cause;
@@ -276,7 +276,7 @@ impl Rehearsal {
         let start = self.units.len();
         self.units.extend_from_slice(bytes);
         // Before the overlay follows it, so that scripts see what apply will do.
-        let has_confirmed = self.head.rules >= vacancy::SINCE
+        let has_confirmed = self.head.rules >= version::CONFIRMED_VACANCIES
             && self.writes.confirm_last(&self.draft.shard.keyspace, &mut self.units, start);
         let confirmed = if has_confirmed { self.units[start..].to_vec() } else { Vec::new() };
         let unit = Units::of(&confirmed).next_whole().map_or(unit, |(.., confirmed)| confirmed);

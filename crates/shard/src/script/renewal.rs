@@ -10,6 +10,7 @@
 
 use slotcast_base::codec::{put_bytes, put_u32, read_bytes, read_u32, take};
 use slotcast_base::time::Millis;
+use slotcast_base::version;
 use slotcast_command::needs::needs;
 use slotcast_command::table;
 use slotcast_keyspace::effect::Nobody;
@@ -21,9 +22,6 @@ use crate::log::piece::{Piece, PieceStep};
 use crate::log::proposal::{READS_BETWEEN, UNIT_HEAD};
 use crate::script::draft::slots_of;
 use crate::unit::Resolved;
-
-/// Leaders take [`ReadsBetween`] since this [version](slotcast_base::version).
-const SINCE: u16 = 6;
 
 /// The slots that a forwarded batch reads between its writes.
 #[derive(Clone, Copy)]
@@ -45,7 +43,9 @@ impl<'a> ReadsBetween<'a> {
                 reads.extend_from_slice(&slot.to_le_bytes());
             }
         }
-        if reads.is_empty() || shard.proposer().is_none_or(|proposer| proposer.version() < SINCE) {
+        if reads.is_empty()
+            || shard.proposer().is_none_or(|proposer| proposer.version() < version::READS_BETWEEN_WRITES)
+        {
             return units;
         }
         let mut all = Vec::with_capacity(UNIT_HEAD + reads.len() + units.len());

@@ -1,10 +1,10 @@
 //! Redis's `stream-idmp-*` settings. A stream takes them when it is created, and the command that Redis passes on does not name them.
 
+use slotcast_base::version;
 use slotcast_command::argument::is_word;
 use slotcast_command::stream::idempotence::{INITIAL, with_retention};
 use slotcast_keyspace::rdb::payload::{dump, is_plain_stream, restore};
 use slotcast_keyspace::types::producers::{Producers, Retention};
-use slotcast_keyspace::types::stream::EXTENDED_SINCE;
 use slotcast_keyspace::types::value::Value;
 use slotcast_wire::args::{Args, OwnedArgs};
 
@@ -23,7 +23,9 @@ pub fn spell_out(args: Args<'_>, retention: Retention) -> Option<OwnedArgs> {
         }
         name if is_word(name, "restore") && is_plain_stream(args.at(3)) => {
             // Like Redis, that version passes over the producers that slotcast appends to a payload.
-            let Ok(Value::Stream(mut stream)) = restore(args.at(3), EXTENDED_SINCE - 1) else { return None };
+            let Ok(Value::Stream(mut stream)) = restore(args.at(3), version::EXTENDED_STREAMS - 1) else {
+                return None;
+            };
             stream.set_producers(Producers::new(retention));
             let payload = dump(Value::Stream(stream).as_ref());
             Some(args.to(3).iter().chain([&payload[..]]).chain(args.from(4)).collect())

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use slotcast_base::id::{GroupId, MemberId, NodeId};
-use slotcast_base::version::FIRST;
+use slotcast_base::version::{self, FIRST};
 use slotcast_wire::slot::SLOTS;
 
 use crate::Shard;
@@ -428,7 +428,14 @@ impl Case<'_> {
             _ if self.view.unreachable.contains(&id) => {
                 vec![format!("{name} has been started again and is on its way back. Wait for it.")]
             }
-            Known::Reticent if self.view.topology.nodes.get(&id).is_some_and(|node| node.version > FIRST) => {
+            Known::Reticent
+                if self
+                    .view
+                    .topology
+                    .nodes
+                    .get(&id)
+                    .is_some_and(|node| node.version >= version::HEALTH_REPORTS) =>
+            {
                 vec![format!("{name} does not say how it is. If this stays so, see its log.")]
             }
             Known::Reticent => Vec::new(),

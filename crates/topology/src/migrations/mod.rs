@@ -15,8 +15,6 @@ use slotcast_base::time::Millis;
 use crate::migrations::survey::{Holdings, Survey, corrections};
 use crate::slot_map::SlotMap;
 
-/// Nodes know migrations since this [version](slotcast_base::version).
-pub const SINCE: u16 = 2;
 /// Migrations that wait; one more is refused.
 const MAX_OPEN: usize = 256;
 /// Those that are over and still shown; the oldest go.

@@ -10,9 +10,6 @@ use slotcast_base::id::{GroupId, TransferId};
 
 use crate::slot_map::SlotMap;
 
-/// Nodes know surveys since this [version](slotcast_base::version).
-pub const SINCE: u16 = 6;
-
 /// What a shard's log says of its slots. Ranges are ascending, with both ends included.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Holdings {

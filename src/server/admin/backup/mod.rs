@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use slotcast_base::id::GroupId;
+use slotcast_base::version;
 use slotcast_command::error::CommandError;
 use slotcast_keyspace::rdb::checksum::Sum;
 use slotcast_keyspace::rdb::file::{LAST, put_head};
@@ -23,7 +24,7 @@ use slotcast_tracking::slots::Slots;
 use tokio::time::{Instant, sleep};
 
 use crate::server::admin::backup::export::{Export, Libraries, MOVING};
-use crate::server::admin::backup::relay::{Relayed, SINCE};
+use crate::server::admin::backup::relay::Relayed;
 use crate::server::{SINGLE, Server};
 
 /// How long a standalone port tries to get at a shard, which may be between two leaders or handing slots over.
@@ -67,7 +68,7 @@ impl Backup {
             None => Left::SingleNode,
             Some(view) if view.topology.shards.is_empty() => return Err(refusal(MOVING)),
             Some(view) if !is_standalone => Left::Led(led(server, &view).ok_or_else(|| refusal(MOVING))?),
-            Some(view) if view.topology.version < SINCE => return Err(NOT_RELAYED),
+            Some(view) if view.topology.version < version::BACKUP_RELAY => return Err(NOT_RELAYED),
             Some(view) => Left::Slots(
                 Slots::all().iter().filter(|slot| view.topology.slots.owner(*slot).is_some()).collect(),
             ),

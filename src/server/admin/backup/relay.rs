@@ -25,8 +25,6 @@ use crate::server::admin::backup::export::{CUT_PATIENCE, Export, Libraries, MOVI
 
 /// The bus's service number.
 const BACKUP_SERVICE: u8 = 47;
-/// The version from which nodes serve it.
-pub const SINCE: u16 = 6;
 /// For an answer.
 const PATIENCE: Duration = CUT_PATIENCE.saturating_mul(3);
 

@@ -6,6 +6,7 @@
 
 use std::mem::discriminant;
 
+use slotcast_base::version;
 use slotcast_keyspace::types::document::node::{Node, Shape};
 
 use crate::json::number::as_double;
@@ -14,7 +15,6 @@ use crate::json::path::evaluation::{evaluate, plain_child};
 use crate::json::path::matches::{Location, Matches, most_occurrences};
 use crate::json::path::query::Path;
 use crate::json::path::syntax::{Condition, Operand, Selector};
-use crate::json::semantics::REDIS_SINCE;
 
 /// Each filter costs one evaluation of the path before it. A path with more counts as different.
 const MAX_FILTERS: usize = 8;
@@ -30,7 +30,7 @@ pub(crate) fn selects_alike(path: &Path<'_>, root: Node<'_>) -> bool {
     if most_occurrences(&matches) > 1 {
         return false;
     }
-    if let Ok(earlier) = Path::parse_for_write(path.text().as_bytes(), REDIS_SINCE - 1)
+    if let Ok(earlier) = Path::parse_for_write(path.text().as_bytes(), version::REDIS_JSON - 1)
         && locations(earlier.find(root)) != locations(Ok(matches))
     {
         return false;

@@ -6,13 +6,14 @@ use std::sync::Arc;
 
 use parking_lot::MutexGuard;
 use slotcast_base::log_clock::LogTime;
+use slotcast_base::version;
 use tokio::time::Instant;
 
 use crate::fills::backlog::{Added, BatchId};
 use crate::fills::pending_writes::PendingWrites;
 use crate::log::mailbox::ReturnAddress;
 use crate::log::piece::{Piece, PieceStep};
-use crate::log::proposal::{self, FENCE_SINCE, Unit};
+use crate::log::proposal::{self, Unit};
 use crate::log::proposer::{ENTRY_BYTES, ENTRY_UNITS, Proposer, Queue, Rehearse, append, fitting};
 
 impl Proposer {
@@ -54,7 +55,7 @@ impl Proposer {
     }
 
     pub(super) fn has_fences(&self) -> bool {
-        self.version() >= FENCE_SINCE
+        self.version() >= version::EARLY_FILLS
     }
 
     fn propose_fence(self: &Arc<Self>, reply: ReturnAddress) {

@@ -23,6 +23,7 @@ use parking_lot::Mutex;
 use slotcast_base::codec::put_bytes;
 use slotcast_base::log_clock::LogTime;
 use slotcast_base::time::Alarm;
+use slotcast_base::version;
 use slotcast_event_loop::class::Class;
 use slotcast_event_loop::spawn;
 use slotcast_event_loop::stage::Stage;
@@ -288,7 +289,7 @@ impl Proposer {
 
     /// Whether units go in parts. While some nodes know none they go whole, however long they are.
     fn is_long(&self, units: &[u8]) -> bool {
-        units.len() > PART_BYTES && self.version() >= parts::SINCE
+        units.len() > PART_BYTES && self.version() >= version::ENTRY_PARTS
     }
 
     fn queue_long(&self, piece: Piece, units: Vec<u8>) {
@@ -403,7 +404,7 @@ impl Proposer {
 
     /// The preamble of the next entry, if it needs one.
     fn preamble(&self, keys: &ComparedKeys, time: LogTime) -> Option<Vec<u8>> {
-        let shard = self.shard().filter(|_| self.version() >= proposal::PREAMBLE_SINCE)?;
+        let shard = self.shard().filter(|_| self.version() >= version::PREAMBLES)?;
         let (progress, mut queue) = (shard.progress(), self.queue.lock());
         let left = if queue.restated.0 == progress { queue.restated.1 } else { RESTATEMENTS };
         queue.restated = (progress, left.saturating_sub(1));

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use redis_protocol::resp2::types::OwnedFrame;
+use slotcast_base::version;
 
 use crate::client::connection::{Connection, PATIENCE};
 use crate::client::nodes::Nodes;
@@ -14,8 +15,6 @@ use crate::follow::preflight::findings::Findings;
 use crate::follow::preflight::server::{Server, sum};
 use crate::follow::target::ImportError;
 
-/// The first cluster version with imports.
-const IMPORT_VERSION: u64 = 6;
 /// Writes that take from one key and give to another, so that they cannot be divided among shards.
 const ACROSS_KEYS: &str = "bitop blmove brpoplpush copy geosearchstore lmove move pfmerge rename renamenx rpoplpush \
                            sdiffstore sinterstore smove sunionstore swapdb zdiffstore zinterstore zrangestore zunionstore";
@@ -78,7 +77,9 @@ pub fn check(masters: &mut [Server], leaders: &mut [Server], shards: usize, find
     }
     let Some(leader) = leaders.first_mut() else { return };
     let cluster = leader.node.attempt(&["CLUSTER", "INFO"]).unwrap_or(OwnedFrame::Null);
-    if let Some(version) = number(&cluster, "cluster_version").filter(|version| *version < IMPORT_VERSION) {
+    if let Some(version) =
+        number(&cluster, "cluster_version").filter(|version| *version < u64::from(version::IMPORTS))
+    {
         let cause = format!("the target's cluster_version {version} is too old to import");
         findings.refuse(&cause, "complete the upgrade of all its nodes");
     }

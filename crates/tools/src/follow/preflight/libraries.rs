@@ -5,10 +5,10 @@
 use std::collections::BTreeSet;
 use std::{slice, thread};
 
-use slotcast_base::version::NEWEST;
+use slotcast_base::version::{self, NEWEST};
 use slotcast_keyspace::rdb::payload::restore_libraries;
 use slotcast_lua::STACK;
-use slotcast_lua::libraries::{Libraries, VALKEY_SINCE};
+use slotcast_lua::libraries::Libraries;
 
 use crate::client::reply::{bytes, number, printable};
 use crate::follow::keys::side::library_name;
@@ -22,7 +22,8 @@ type Texts = BTreeSet<Vec<u8>>;
 /// Before a new import. `is_by_scan`: the source's libraries will replace the target's own, instead of joining them.
 pub fn check(masters: &mut [Server], leaders: &mut [Server], is_by_scan: bool, findings: &mut Findings) {
     let version = leaders.first_mut().and_then(Server::format_version).unwrap_or(NEWEST);
-    if version < VALKEY_SINCE && masters.iter().any(|master| matches!(master.product(), Some(("Valkey", _))))
+    if version < version::VALKEY_LIBRARIES
+        && masters.iter().any(|master| matches!(master.product(), Some(("Valkey", _))))
     {
         findings.warn(
             &format!("scripts that use Valkey's `server` fail at a target of version {version}"),

@@ -1,6 +1,6 @@
 //! A target of format version 6 gives some JSON writes another effect than Redis does, so it cannot replay them.
 
-use slotcast_command::json::semantics::REDIS_SINCE;
+use slotcast_base::version;
 
 use crate::client::reply::{lines, part};
 use crate::follow::preflight::findings::Findings;
@@ -15,7 +15,7 @@ pub fn check(masters: &[Server], leader: &mut Server, findings: &mut Findings) {
     if !masters.iter().any(has_json) {
         return;
     }
-    let Some(version) = leader.format_version().filter(|version| *version < REDIS_SINCE) else {
+    let Some(version) = leader.format_version().filter(|version| *version < version::REDIS_JSON) else {
         return;
     };
     let cause =
