@@ -89,10 +89,9 @@ mod tests {
     use std::sync::atomic::Ordering;
     use std::time::Duration;
 
-    use mlua::{Function as LuaFunction, Lua, LuaOptions, LuaString, StdLib};
-
     use super::*;
     use crate::STACK;
+    use crate::pattern::tests::compare_with_lua;
     use crate::sources::{Sha, sha_of};
 
     const STOPPED: &str = "stopped";
@@ -407,62 +406,6 @@ mod tests {
 
     #[test]
     fn patterns_mean_what_they_mean_in_lua() {
-        // Lua's own functions, in an interpreter of their own, say what is right.
-        let lua = Lua::new_with(StdLib::STRING | StdLib::TABLE, LuaOptions::default()).unwrap();
-        let texts = ["", "hello world", "a=1, bb=22,c=", "f(a(b)c)d", "THE (quick) fox", "x\\0y", "  trim  "];
-        let patterns = [
-            "",
-            "o",
-            "l+",
-            "l-",
-            "(%w+)=(%w*)",
-            "^%s*(.-)%s*$",
-            "%b()",
-            "%f[%a]%a+",
-            "()o()",
-            "(a*(.)%w(%s*))",
-            "[^%s,]+",
-            "[a-f]?",
-            "[]]",
-            "[^]]",
-            "%z",
-            ".-",
-            "$",
-            "^h",
-            "x$",
-            "(h)(e)%2?",
-            "%",
-            "[a",
-            ")",
-            "%1",
-            "[%a-]",
-            "l*$",
-            "%u%U",
-            ".",
-            "%.",
-            "[a-]",
-            "((a))",
-            "%bxy",
-            "a^",
-            "$a",
-        ];
-        let each = "local s, p = ... local r = {}
-            local function add(...) for i = 1, select('#', ...) do r[#r + 1] = tostring((select(i, ...))) end end
-            local function try(f, ...) local ok, e = pcall(function(...) add(f(...)) end, ...) if not ok then add((e:gsub('^.-: ', ''))) end end
-            try(string.find, s, p) try(string.find, s, p, 3) try(string.find, s, p, -2) try(string.find, s, p, 1, true)
-            try(string.match, s, p) try(string.match, s, p, 4) try(string.match, s, p, 99)
-            try(function() local n = 0 for a, b in string.gmatch(s, p) do add(a, b) n = n + 1 if n > 50 then break end end end)
-            try(string.gsub, s, p, '<%0>') try(string.gsub, s, p, '%1%%', 2) try(string.gsub, s, p, {o = 1, a = false})
-            try(string.gsub, s, p, function(a, b) return b end) try(string.gsub, s, p, '-', 0)
-            return table.concat(r, '|')";
-        let right: LuaFunction = lua.load(each).set_name("@user_script").into_function().unwrap();
-        for text in texts {
-            for pattern in patterns {
-                let expected: LuaString = right.call((lua.create_string(text).unwrap(), pattern)).unwrap();
-                let expected = expected.to_string_lossy();
-                let script = format!("return (function(...) {each} end)({text:?}, {pattern:?})");
-                assert_eq!(run(&script), format!("${} {expected} ", expected.len()), "{text} {pattern}");
-            }
-        }
+        compare_with_lua(run, |text| format!("${} {text} ", text.len()));
     }
 }

@@ -10,18 +10,18 @@ use std::rc::Rc;
 
 use foldhash::HashMap;
 use mlua::chunk::ChunkMode;
-use mlua::{Function as LuaFunction, Lua, LuaOptions, LuaString, StdLib, Table, Value};
+use mlua::{Function as LuaFunction, Lua, LuaOptions, StdLib, Table, Value};
 use slotcast_wire::args::Args;
 use slotcast_wire::reply::{Proto, Reply};
 
-use crate::logged::budget::{Budget, SCANNED};
+use crate::logged::budget::Budget;
+use crate::logged::convert;
 use crate::logged::direct::{self, Asked};
 use crate::logged::heard::{Answer, Heard};
-use crate::logged::{bits, convert, json, numbers, strings};
+use crate::logged::host::{self, innermost, one_line, placeless, plain};
 use crate::meter::NO_MEMORY;
 use crate::program::{Function, Program};
-use crate::sources::{Sha, sha_of};
-use crate::{messagepack, packing};
+use crate::sources::Sha;
 
 /// Bytes that a thread's interpreter holds at once; beyond it a script ends with "not enough memory".
 const MAX_MEMORY: usize = 256 << 20;
@@ -35,8 +35,6 @@ const MAX_COMPILED: usize = 500;
 const SHORT_REPLY: usize = 128;
 /// Bytes by which the names, flags and descriptions of a library's functions may be longer than its text; beyond it is refused.
 const MAX_REGISTERED: usize = 1 << 20;
-/// Bytes of a line that a script logs; the rest is left out.
-const MAX_LOGGED: usize = 1024;
 /// What the first line of a script may ask for.
 const FLAGS: [&str; 5] = ["no-writes", "allow-oom", "allow-stale", "no-cluster", "allow-cross-slot-keys"];
 
@@ -142,31 +140,7 @@ impl Interpreter {
         budget.watch(&lua)?;
         let (random, now): (Rc<Cell<u64>>, Rc<Cell<u64>>) = Default::default();
         let proto = Rc::new(Cell::new(Proto::Resp2));
-        let host = lua.create_table()?;
-        let left = budget.clone();
-        host.raw_set("is_spent", lua.create_function(move |_, ()| Ok(left.is_spent()))?)?;
-        let left = budget.clone();
-        let spend = move |_: &Lua, steps: f64| left.spend(steps as u64).map_err(mlua::Error::runtime);
-        host.raw_set("spend", lua.create_function(spend)?)?;
-        let left = budget.clone();
-        let spend = move |_: &Lua, ()| left.spend_coroutine().map_err(mlua::Error::runtime);
-        host.raw_set("spend_coroutine", lua.create_function(spend)?)?;
-        let left = budget.clone();
-        host.raw_set("plain", lua.create_function(move |lua, problem| plain(lua, &left, problem))?)?;
-        let left = budget.clone();
-        host.raw_set("handled", lua.create_function(move |lua, problem| handled(lua, &left, problem))?)?;
-        let clock = now.clone();
-        host.raw_set("clock", lua.create_function(move |_, ()| Ok(clock.get() as f64 / 1000.0))?)?;
-        let left = budget.clone();
-        host.raw_set("load", lua.create_function(move |lua, text| load(lua, &left, text))?)?;
-        host.raw_set("call", direct::function(&lua)?)?;
-        host.raw_set("pattern", strings::library(&lua, &budget)?)?;
-        host.raw_set("math", numbers::library(&lua, &random)?)?;
-        host.raw_set("redis", redis(&lua, &proto, budget.clone())?)?;
-        host.raw_set("cjson", json::library(&lua, &budget)?)?;
-        host.raw_set("cmsgpack", messagepack::library(&lua, &budget)?)?;
-        host.raw_set("struct", packing::library(&lua)?)?;
-        host.raw_set("bit", bits::library(&lua)?)?;
+        let host = host::table(&lua, &budget, &random, &now, &proto)?;
         let sandbox = lua.load(include_str!("sandbox.lua")).set_name("=sandbox");
         let (environment, run, functions_of) = sandbox.call((host,))?;
         let compiled = HashMap::default();
@@ -359,122 +333,13 @@ pub fn is_harmless(text: &[u8]) -> Result<Option<bool>, String> {
     Ok(Some(no_writes))
 }
 
-fn one_line(text: &str) -> String {
-    text.replace(['\r', '\n'], " ")
-}
-
-/// An error of a host function without what was wrapped around it.
-fn innermost(error: &mlua::Error) -> String {
-    match error {
-        mlua::Error::CallbackError { cause, .. } => innermost(cause),
-        mlua::Error::BadArgument { cause, pos, .. } => format!("bad argument #{pos} ({})", innermost(cause)),
-        other => other.to_string(),
-    }
-}
-
-/// An error as a script sees it that has caught it.
-fn plain(lua: &Lua, budget: &Budget, problem: Value) -> mlua::Result<Value> {
-    let text = match &problem {
-        Value::String(text) => text.to_string_lossy(),
-        Value::Error(error) => innermost(error),
-        _ => return Ok(problem),
-    };
-    budget.note_error(&text);
-    match (placeless(&text), &problem) {
-        (None, Value::String(_)) => Ok(problem),
-        (rest, _) => lua.create_string(rest.unwrap_or(&text)).map(Value::String),
-    }
-}
-
-/// The same for the function that `xpcall` was given. A stack overflow ends the script instead: the garbage collector may have
-/// met it, within which no instructions are counted.
-fn handled(lua: &Lua, budget: &Budget, problem: Value) -> mlua::Result<Value> {
-    if problem.as_string().is_some_and(|text| text.as_bytes().ends_with(b"stack overflow")) {
-        budget.spend(u64::MAX).map_err(mlua::Error::runtime)?;
-    }
-    plain(lua, budget, problem)
-}
-
-/// What one of Lua's functions complains of, without the place in the sandbox that has called it.
-fn placeless(text: &str) -> Option<&str> {
-    text.strip_prefix("sandbox:").and_then(|text| text.split_once(": ")).map(|(_, rest)| rest)
-}
-
-/// `load`: text only, with the environment that scripts have.
-fn load(
-    lua: &Lua,
-    budget: &Budget,
-    (text, name, environment): (LuaString, Option<String>, Table),
-) -> mlua::Result<(Option<LuaFunction>, Option<String>)> {
-    let text = text.as_bytes();
-    budget.spend(text.len() as u64).map_err(mlua::Error::runtime)?;
-    let chunk = lua.load(&text[..]).set_mode(ChunkMode::Text).set_name(name.unwrap_or("=(load)".to_owned()));
-    Ok(match chunk.set_environment(environment).into_function() {
-        Ok(function) => (Some(function), None),
-        Err(mlua::Error::MemoryError(_)) => {
-            budget.lack_memory();
-            return Err(mlua::Error::runtime(NO_MEMORY));
-        }
-        Err(error) => (None, Some(error.to_string())),
-    })
-}
-
-/// What `redis` has besides `call`, `pcall` and the two makers of replies.
-fn redis(lua: &Lua, proto: &Rc<Cell<Proto>>, budget: Budget) -> mlua::Result<Table> {
-    let table = lua.create_table()?;
-    let sha1hex = move |_: &Lua, text: LuaString| {
-        budget.spend_bytes(SCANNED * text.as_bytes().len());
-        Ok((Value::Nil, sha_of(&text.as_bytes())))
-    };
-    table.raw_set("sha1hex", lua.create_function(sha1hex)?)?;
-    let proto = proto.clone();
-    let setresp = move |_: &Lua, version: i64| match convert::proto(version) {
-        Some(chosen) => {
-            proto.set(chosen);
-            Ok(None)
-        }
-        None => Ok(Some("RESP version must be 2 or 3.")),
-    };
-    table.raw_set("setresp", lua.create_function(setresp)?)?;
-    let log = |_: &Lua, (level, text): (i64, LuaString)| {
-        let text = text.as_bytes();
-        let text = one_line(&String::from_utf8_lossy(&text[..text.len().min(MAX_LOGGED)]));
-        match level {
-            0 | 1 => tracing::debug!("a script: {text}"),
-            2 => tracing::info!("a script: {text}"),
-            3 => tracing::warn!("a script: {text}"),
-            _ => return Ok(Some("Invalid debug level.")),
-        }
-        Ok(None)
-    };
-    table.raw_set("log", lua.create_function(log)?)?;
-    let yes = |_: &Lua, ()| Ok((Value::Nil, true));
-    table.raw_set("replicate_commands", lua.create_function(yes)?)?;
-    table.raw_set("set_repl", lua.create_function(|_, _: i64| Ok(Value::Nil))?)?;
-    let numbers = [
-        ("LOG_DEBUG", 0),
-        ("LOG_VERBOSE", 1),
-        ("LOG_NOTICE", 2),
-        ("LOG_WARNING", 3),
-        ("REPL_NONE", 0),
-        ("REPL_AOF", 1),
-        ("REPL_SLAVE", 2),
-        ("REPL_REPLICA", 2),
-        ("REPL_ALL", 3),
-        ("REDIS_VERSION_NUM", 0x0007_000f),
-    ];
-    for (name, number) in numbers {
-        table.raw_set(name, number)?;
-    }
-    table.raw_set("REDIS_VERSION", "7.0.15")?;
-    Ok(table)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::STACK;
     use crate::logged::budget::SPENT;
+    use crate::pattern::tests::compare_with_lua;
+    use crate::sources::sha_of;
 
     /// What a script without keys answers; `redis.call` echoes its first argument.
     fn run(text: &str) -> String {
@@ -673,71 +538,6 @@ mod tests {
     }
 
     #[test]
-    fn patterns_mean_what_they_mean_in_lua() {
-        // Lua's own functions, in an interpreter of their own, say what is right.
-        let lua = Lua::new_with(StdLib::STRING | StdLib::TABLE, LuaOptions::default()).unwrap();
-        let texts = ["", "hello world", "a=1, bb=22,c=", "f(a(b)c)d", "THE (quick) fox", "x\\0y", "  trim  "];
-        let patterns = [
-            "",
-            "o",
-            "l+",
-            "l-",
-            "(%w+)=(%w*)",
-            "^%s*(.-)%s*$",
-            "%b()",
-            "%f[%a]%a+",
-            "()o()",
-            "(a*(.)%w(%s*))",
-            "[^%s,]+",
-            "[a-f]?",
-            "[]]",
-            "[^]]",
-            "%z",
-            ".-",
-            "$",
-            "^h",
-            "x$",
-            "(h)(e)%2?",
-            "%",
-            "[a",
-            ")",
-            "%1",
-            "[%a-]",
-            "l*$",
-            "%u%U",
-            ".",
-            "%.",
-            "[a-]",
-            "((a))",
-            "%bxy",
-            "a^",
-            "$a",
-        ];
-        let each = "local s, p = ... local r = {}
-            local function add(...) for i = 1, select('#', ...) do r[#r + 1] = tostring((select(i, ...))) end end
-            local function try(f, ...) local ok, e = pcall(function(...) add(f(...)) end, ...) if not ok then add((e:gsub('^.-: ', ''))) end end
-            try(string.find, s, p) try(string.find, s, p, 3) try(string.find, s, p, -2) try(string.find, s, p, 1, true)
-            try(string.match, s, p) try(string.match, s, p, 4) try(string.match, s, p, 99)
-            try(function() local n = 0 for a, b in string.gmatch(s, p) do add(a, b) n = n + 1 if n > 50 then break end end end)
-            try(string.gsub, s, p, '<%0>') try(string.gsub, s, p, '%1%%', 2) try(string.gsub, s, p, {o = 1, a = false})
-            try(string.gsub, s, p, function(a, b) return b end) try(string.gsub, s, p, '-', 0)
-            return table.concat(r, '|')";
-        let right: LuaFunction = lua.load(each).set_name("@user_script").into_function().unwrap();
-        for text in texts {
-            for pattern in patterns {
-                let expected: LuaString = right.call((lua.create_string(text).unwrap(), pattern)).unwrap();
-                let expected = expected.to_string_lossy();
-                let script = format!("return (function(...) {each} end)({text:?}, {pattern:?})");
-                assert_eq!(
-                    run(&script),
-                    format!("${}\r\n{expected}\r\n", expected.len()),
-                    "{text} {pattern}"
-                );
-            }
-        }
-    }
-
-    #[test]
     fn what_differs_between_copies_is_refused_or_made_equal() {
         assert!(run("for k in pairs({[{}] = 1}) do end").contains("no order"));
         assert!(run("return next({[print or tostring] = 1})").contains("nonexistent"));
@@ -764,5 +564,10 @@ mod tests {
         run("KEYS.mine = 1 table.insert(ARGV, 1)");
         assert_eq!(run("return {KEYS.mine, #ARGV}"), "*0\r\n");
         assert_eq!(run("return os.clock()"), ":5\r\n");
+    }
+
+    #[test]
+    fn patterns_mean_what_they_mean_in_lua() {
+        compare_with_lua(run, |text| format!("${}\r\n{text}\r\n", text.len()));
     }
 }

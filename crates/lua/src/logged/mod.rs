@@ -9,6 +9,7 @@ mod budget;
 mod convert;
 mod direct;
 mod heard;
+mod host;
 pub mod interpreter;
 mod json;
 pub(crate) mod metadata;

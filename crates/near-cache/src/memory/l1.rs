@@ -480,43 +480,39 @@ pub(crate) fn micros(time: Duration) -> u64 {
 }
 
 #[cfg(test)]
-mod tests {
-    use slotcast_wire::invalidation::{Push, Reason};
+pub(super) mod tests {
+    use slotcast_wire::invalidation::Push;
 
     use super::*;
-    use crate::memory::told::{Gap, Start, Subscribed};
+    use crate::memory::told::{Start, Subscribed};
 
     const LINEAGE: u64 = 7;
-    const SHARD: u32 = 1;
+    pub const SHARD: u32 = 1;
 
-    fn at(index: u64) -> Position {
+    pub fn at(index: u64) -> Position {
         Position { shard: SHARD, lineage: LINEAGE, index }
     }
 
-    fn ms(ms: u64) -> Duration {
+    pub fn ms(ms: u64) -> Duration {
         Duration::from_millis(ms)
     }
 
-    fn value(text: &'static str, stamp: Position) -> Value {
+    pub fn value(text: &'static str, stamp: Position) -> Value {
         let content = Some(Bytes::from_static(text.as_bytes()).into());
         Value { content, stamp, expires_at: None, taken_at: Duration::ZERO }
     }
 
-    fn named(from: u64, to: u64, keys: &[(&str, u64)]) -> Push {
+    pub fn named(from: u64, to: u64, keys: &[(&str, u64)]) -> Push {
         let keys = keys.iter().map(|(key, index)| (key.as_bytes().to_vec(), *index)).collect();
         Push::Keys { to: at(to), from, keys }
     }
 
-    fn heartbeat(index: u64, age: u64) -> Push {
+    pub fn heartbeat(index: u64, age: u64) -> Push {
         Push::Heartbeat(vec![(at(index), age)])
     }
 
-    fn slots(to: Position, epoch: u64, slots: &[(u16, u16)], reason: Reason) -> Push {
-        Push::Slots { to, epoch, slots: slots.to_vec(), reason }
-    }
-
     /// Subscribed at 100, vouched for at 1 s, trusted for 2 s.
-    fn cache() -> L1 {
+    pub fn cache() -> L1 {
         let limits =
             Limits { max_entries: 100, max_bytes: 1 << 20, max_staleness: ms(2000), prefixes: Vec::new() };
         let l1 = L1::new(limits);
@@ -525,15 +521,15 @@ mod tests {
         l1
     }
 
-    fn begin(l1: &L1, start: Start, position: Position, epoch: u64, slots: &[(u16, u16)]) {
+    pub fn begin(l1: &L1, start: Start, position: Position, epoch: u64, slots: &[(u16, u16)]) {
         l1.subscribed(&Subscribed { start, position, epoch, slots: slots.to_vec() });
     }
 
-    fn fill(l1: &L1, key: &'static str, index: u64) -> bool {
+    pub fn fill(l1: &L1, key: &'static str, index: u64) -> bool {
         l1.fill(key.as_bytes(), value("v", at(index)))
     }
 
-    fn hit(l1: &L1, key: &str) -> bool {
+    pub fn hit(l1: &L1, key: &str) -> bool {
         matches!(l1.lookup(key.as_bytes(), ms(1000)), Lookup::Hit(_))
     }
 
@@ -557,24 +553,6 @@ mod tests {
         assert!(!fill(&l1, "a", 99), "older than what is here");
         l1.take(&named(100, 105, &[("a", 103)]), None).unwrap();
         assert!(hit(&l1, "a"), "what comes twice drops nothing that is newer");
-    }
-
-    #[test]
-    fn of_slots_that_move_only_their_entries_go_and_the_next_owner_fills_them() {
-        let l1 = cache();
-        assert!(fill(&l1, "a", 100) && fill(&l1, "b", 100));
-        let (moved, there) = (slot_of(b"a"), |index| Position { shard: 2, lineage: 5, index });
-        l1.take(&slots(at(101), 1, &[(moved, moved)], Reason::TooMany), None).unwrap();
-        assert!(!hit(&l1, "a") && hit(&l1, "b"), "the giver has frozen it");
-        begin(&l1, Start::Fresh, there(50), 1, &[]);
-        l1.take(&heartbeat(100, 0), Some(ms(1000))).unwrap();
-        l1.take(&Push::Heartbeat(vec![(there(50), 0)]), Some(ms(1000))).unwrap();
-        let fill_there = |index| l1.fill(b"a", value("v", there(index)));
-        assert!(!fill_there(60), "it isn't known to be there");
-        l1.take(&slots(there(50), 2, &[(moved, moved)], Reason::Moved), None).unwrap();
-        assert!(!fill_there(49) && fill_there(60) && hit(&l1, "a") && hit(&l1, "b"));
-        l1.take(&slots(at(101), 1, &[(0, 16383)], Reason::Moved), None).unwrap();
-        assert!(hit(&l1, "a"), "who lags behind takes nothing back");
     }
 
     #[test]
@@ -623,68 +601,6 @@ mod tests {
         l1.take(&named(100, 105, &[("{a}busy", 105), ("{a}busy", 105)]), None).unwrap();
         l1.written(b"{a}own", value("mine", at(104)));
         assert!(fill(&l1, "{a}read", 101) && hit(&l1, "{a}own") && !fill(&l1, "{a}busy", 104));
-    }
-
-    #[test]
-    fn a_gap_is_noticed() {
-        let l1 = cache();
-        assert_eq!(l1.take(&named(101, 105, &[]), None), Err(Gap));
-        assert_eq!(l1.take(&heartbeat(101, 0), Some(ms(5000))), Err(Gap));
-        let other = Push::Keys { to: Position { lineage: 8, ..at(105) }, from: 100, keys: Vec::new() };
-        assert_eq!(l1.take(&other, None), Err(Gap));
-        assert_eq!((l1.cursors(), l1.verified_at(SHARD)), (vec![at(100)], Some(ms(1000))));
-    }
-
-    #[test]
-    fn slots_go_as_a_whole_and_only_those() {
-        let l1 = cache();
-        let slot = slot_of(b"a");
-        assert!(fill(&l1, "a", 100) && fill(&l1, "b", 100));
-        l1.take(&slots(at(105), 1, &[(slot, slot)], Reason::TooMany), None).unwrap();
-        assert!(!hit(&l1, "a") && hit(&l1, "b"));
-        assert_eq!(l1.cursors(), [at(100)], "the interval is still open");
-        l1.take(&slots(at(110), 1, &[(0, 16383)], Reason::Window), None).unwrap();
-        assert!(!hit(&l1, "b") && !fill(&l1, "b", 109) && fill(&l1, "b", 110));
-        assert_eq!(l1.cursors(), [at(110)]);
-    }
-
-    #[test]
-    fn another_history_ends_all_entries_of_the_old_one_whatever_their_numbers() {
-        let l1 = cache();
-        fill(&l1, "a", 100);
-        let to = Position { lineage: 8, ..at(50) };
-        l1.take(&slots(to, 1, &[(0, 16383)], Reason::Lineage), None).unwrap();
-        assert_eq!(l1.lookup(b"a", ms(1000)), Lookup::Miss);
-        assert!(!fill(&l1, "a", 100), "a read of the old history");
-        assert!(l1.fill(b"a", value("new", Position { index: 51, ..to })));
-        assert_eq!(l1.lookup(b"a", ms(1000)), Lookup::Unverified, "nobody has vouched for the new one");
-    }
-
-    #[test]
-    fn a_slot_belongs_to_whom_the_newest_topology_gives_it() {
-        let l1 = cache();
-        fill(&l1, "a", 100);
-        let (slot, other) = (slot_of(b"a"), Position { shard: 2, lineage: 9, index: 5 });
-        begin(&l1, Start::Fresh, other, 3, &[(slot, slot)]);
-        assert!(!hit(&l1, "a") && !fill(&l1, "a", 200), "it was another shard's");
-        assert!(l1.fill(b"a", value("there", Position { index: 6, ..other })));
-        begin(&l1, Start::Resumed, at(100), 2, &[(0, 16383)]);
-        assert!(!fill(&l1, "a", 300), "an older topology says nothing new");
-        begin(&l1, Start::Resumed, at(100), 4, &[(0, 16383)]);
-        assert!(!fill(&l1, "a", 99) && fill(&l1, "a", 100));
-        begin(&l1, Start::Resumed, other, 5, &[]);
-        assert!(hit(&l1, "a"));
-    }
-
-    #[test]
-    fn to_resume_keeps_all_and_a_flush_nothing_of_the_shard() {
-        let l1 = cache();
-        fill(&l1, "a", 100);
-        begin(&l1, Start::Resumed, at(100), 1, &[(0, 16383)]);
-        assert!(hit(&l1, "a"));
-        begin(&l1, Start::Flush, at(140), 0, &[(0, 16383)]);
-        assert!(!hit(&l1, "a"), "by an older topology too");
-        assert_eq!(l1.cursors(), [at(140)]);
     }
 
     #[test]

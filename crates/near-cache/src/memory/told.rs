@@ -254,3 +254,96 @@ fn each_slot(ranges: &[(u16, u16)], each: impl FnMut(u16)) {
     let slots = ranges.iter().flat_map(|(first, last)| *first..=*last);
     slots.filter(|slot| (*slot as usize) < SLOTS).for_each(each);
 }
+
+#[cfg(test)]
+mod tests {
+    use slotcast_wire::slot::slot_of;
+
+    use super::*;
+    use crate::memory::l1::Lookup;
+    use crate::memory::l1::tests::{SHARD, at, begin, cache, fill, heartbeat, hit, ms, named, value};
+
+    fn slots(to: Position, epoch: u64, slots: &[(u16, u16)], reason: Reason) -> Push {
+        Push::Slots { to, epoch, slots: slots.to_vec(), reason }
+    }
+
+    #[test]
+    fn of_slots_that_move_only_their_entries_go_and_the_next_owner_fills_them() {
+        let l1 = cache();
+        assert!(fill(&l1, "a", 100) && fill(&l1, "b", 100));
+        let (moved, there) = (slot_of(b"a"), |index| Position { shard: 2, lineage: 5, index });
+        l1.take(&slots(at(101), 1, &[(moved, moved)], Reason::TooMany), None).unwrap();
+        assert!(!hit(&l1, "a") && hit(&l1, "b"), "the giver has frozen it");
+        begin(&l1, Start::Fresh, there(50), 1, &[]);
+        l1.take(&heartbeat(100, 0), Some(ms(1000))).unwrap();
+        l1.take(&Push::Heartbeat(vec![(there(50), 0)]), Some(ms(1000))).unwrap();
+        let fill_there = |index| l1.fill(b"a", value("v", there(index)));
+        assert!(!fill_there(60), "it isn't known to be there");
+        l1.take(&slots(there(50), 2, &[(moved, moved)], Reason::Moved), None).unwrap();
+        assert!(!fill_there(49) && fill_there(60) && hit(&l1, "a") && hit(&l1, "b"));
+        l1.take(&slots(at(101), 1, &[(0, 16383)], Reason::Moved), None).unwrap();
+        assert!(hit(&l1, "a"), "who lags behind takes nothing back");
+    }
+
+    #[test]
+    fn a_gap_is_noticed() {
+        let l1 = cache();
+        assert_eq!(l1.take(&named(101, 105, &[]), None), Err(Gap));
+        assert_eq!(l1.take(&heartbeat(101, 0), Some(ms(5000))), Err(Gap));
+        let other = Push::Keys { to: Position { lineage: 8, ..at(105) }, from: 100, keys: Vec::new() };
+        assert_eq!(l1.take(&other, None), Err(Gap));
+        assert_eq!((l1.cursors(), l1.verified_at(SHARD)), (vec![at(100)], Some(ms(1000))));
+    }
+
+    #[test]
+    fn slots_go_as_a_whole_and_only_those() {
+        let l1 = cache();
+        let slot = slot_of(b"a");
+        assert!(fill(&l1, "a", 100) && fill(&l1, "b", 100));
+        l1.take(&slots(at(105), 1, &[(slot, slot)], Reason::TooMany), None).unwrap();
+        assert!(!hit(&l1, "a") && hit(&l1, "b"));
+        assert_eq!(l1.cursors(), [at(100)], "the interval is still open");
+        l1.take(&slots(at(110), 1, &[(0, 16383)], Reason::Window), None).unwrap();
+        assert!(!hit(&l1, "b") && !fill(&l1, "b", 109) && fill(&l1, "b", 110));
+        assert_eq!(l1.cursors(), [at(110)]);
+    }
+
+    #[test]
+    fn another_history_ends_all_entries_of_the_old_one_whatever_their_numbers() {
+        let l1 = cache();
+        fill(&l1, "a", 100);
+        let to = Position { lineage: 8, ..at(50) };
+        l1.take(&slots(to, 1, &[(0, 16383)], Reason::Lineage), None).unwrap();
+        assert_eq!(l1.lookup(b"a", ms(1000)), Lookup::Miss);
+        assert!(!fill(&l1, "a", 100), "a read of the old history");
+        assert!(l1.fill(b"a", value("new", Position { index: 51, ..to })));
+        assert_eq!(l1.lookup(b"a", ms(1000)), Lookup::Unverified, "nobody has vouched for the new one");
+    }
+
+    #[test]
+    fn a_slot_belongs_to_whom_the_newest_topology_gives_it() {
+        let l1 = cache();
+        fill(&l1, "a", 100);
+        let (slot, other) = (slot_of(b"a"), Position { shard: 2, lineage: 9, index: 5 });
+        begin(&l1, Start::Fresh, other, 3, &[(slot, slot)]);
+        assert!(!hit(&l1, "a") && !fill(&l1, "a", 200), "it was another shard's");
+        assert!(l1.fill(b"a", value("there", Position { index: 6, ..other })));
+        begin(&l1, Start::Resumed, at(100), 2, &[(0, 16383)]);
+        assert!(!fill(&l1, "a", 300), "an older topology says nothing new");
+        begin(&l1, Start::Resumed, at(100), 4, &[(0, 16383)]);
+        assert!(!fill(&l1, "a", 99) && fill(&l1, "a", 100));
+        begin(&l1, Start::Resumed, other, 5, &[]);
+        assert!(hit(&l1, "a"));
+    }
+
+    #[test]
+    fn to_resume_keeps_all_and_a_flush_nothing_of_the_shard() {
+        let l1 = cache();
+        fill(&l1, "a", 100);
+        begin(&l1, Start::Resumed, at(100), 1, &[(0, 16383)]);
+        assert!(hit(&l1, "a"));
+        begin(&l1, Start::Flush, at(140), 0, &[(0, 16383)]);
+        assert!(!hit(&l1, "a"), "by an older topology too");
+        assert_eq!(l1.cursors(), [at(140)]);
+    }
+}

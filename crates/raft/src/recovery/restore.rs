@@ -20,7 +20,8 @@ use crate::recovery::heir::first_vote;
 use crate::runtime::types::{Entry, LogId, Vote};
 use crate::state::GroupError;
 use crate::storage::applier::Applier;
-use crate::storage::log_store::{Log, LogStore};
+use crate::storage::log_store::LogStore;
+use crate::storage::memory_log::Log;
 use crate::storage::snapshot_file::SnapshotError;
 use crate::wal::Key;
 use crate::wal::disk::is_shortage;
@@ -201,7 +202,7 @@ mod tests {
     use crate::format::wire::{BLANK, NORMAL};
     use crate::machine::{Cut, Local, Machine, Stager, gathering};
     use crate::storage::kept::Kept;
-    use crate::storage::log_store::entry_bytes;
+    use crate::storage::memory_log::entry_bytes;
     use crate::wal::recovery::{WalOptions, open};
     use crate::wal::simulated::SimulatedDisk;
     use crate::wal::trust::{Boot, Sync};

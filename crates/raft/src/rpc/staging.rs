@@ -6,7 +6,7 @@
 use bytes::Bytes;
 
 use crate::machine::Staged;
-use crate::storage::snapshot_file::Finished;
+use crate::storage::snapshot_file::writer::Finished;
 use crate::storage::state_machine::SnapshotBody;
 
 /// Why nothing more of a snapshot is taken.

@@ -10,7 +10,8 @@ use tokio::sync::{MutexGuard, OwnedSemaphorePermit, Semaphore};
 use crate::machine::{Gauge, Machine, Sizer, Stager};
 use crate::runtime::types::{Entry, SnapshotMeta};
 use crate::space::budget::DiskBudget;
-use crate::storage::snapshot_file::{Finished, SnapshotDir, SnapshotError, Unfinished};
+use crate::storage::snapshot_file::writer::{Finished, Unfinished};
+use crate::storage::snapshot_file::{SnapshotDir, SnapshotError};
 use crate::wal::log::Wal;
 
 /// See the module.

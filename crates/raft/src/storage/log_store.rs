@@ -1,21 +1,42 @@
-//! The log of one group member: its newest entries in memory, with the write-ahead log behind them.
+//! The Raft log and the vote of one group member, as openraft reads and writes them.
 //!
-//! Entries that are applied may leave memory and stay in the log: they are read back from the files for a follower that lags
-//! (`raft/storage/retention`). Without a write-ahead log a member
-//! that stops has lost its vote and its log, so it must never come back under its id (the caller starts a new member
-//! instead).
+//! The newest entries are in memory ([`Log`]). Every entry also goes to the node's write-ahead log ([`Wal`]), which all its
+//! groups share. A log of nine entries might look like this:
+//!
+//! ```text
+//! index    1  2  3  |  4  5  6            |  7  8  9
+//!          purged   |  only in the files  |  in memory
+//! ```
+//!
+//! A follower that needs entry 8 gets it from memory. Entry 5 is read back from the files, and a follower that needs entry 2
+//! gets a snapshot. [`retention`](crate::storage::retention) decides when the two boundaries move.
+//!
+//! # Invariants
+//!
+//! - **Indexes have no gaps.** An append fails unless it follows the last entry. Truncation removes only the end of the log,
+//!   and purging only its start.
+//! - **An entry stays in memory until it is applied and written**, unless it is truncated or a snapshot replaces it. So
+//!   applying entries never waits for a read from the disk.
+//! - **An append is complete only when the write-ahead log confirms it.** Its entries can be read at once, but the member does
+//!   not acknowledge them until then. The `durability` setting decides whether that takes a sync.
+//! - **Some records are synced whatever `durability` says:** votes, membership changes, the metadata group's entries, and
+//!   proposals that are marked as [`VITAL`].
+//! - **A vote is on disk before anybody relies on it.** `save_vote` usually returns earlier, so that a slow disk does not block
+//!   openraft. Sending the vote and becoming leader wait for [`Pending`].
+//! - **The stored commit index may lag, but is never ahead.** A shard writes it with its next append. The metadata group writes
+//!   it at once, so that it precedes whatever the node stores because of the new topology.
+//! - **A member without a write-ahead log never restarts under its id**, since it has forgotten its vote and its log. The caller
+//!   starts a new member instead.
 
-use std::collections::VecDeque;
 use std::fmt::Debug;
 use std::io;
-use std::ops::{Bound, Range, RangeBounds};
+use std::ops::{Range, RangeBounds};
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{Stream, stream};
 use openraft::alias::LogIdOf;
-use openraft::entry::RaftEntry;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use openraft::{EntryPayload, OptionalSend};
 use parking_lot::Mutex;
@@ -28,6 +49,7 @@ use crate::format::stored::{decode_payload, encode_payload};
 use crate::format::wire::{MEMBERSHIP, NORMAL};
 use crate::proposal::VITAL;
 use crate::runtime::types::{Entry, LogId, TypeConfig, Vote};
+use crate::storage::memory_log::{ENTRY_OVERHEAD, Log, bounded, entry_bytes};
 use crate::storage::pending::Pending;
 use crate::storage::retention::Extent;
 use crate::wal::Key;
@@ -40,8 +62,6 @@ use crate::wal::timing::{DiskState, LAG, SLOW_SYNC};
 
 /// Bytes of entries read for one append request, about; one entry may be longer.
 pub const READ_BYTES: usize = 1 << 20;
-/// What an entry costs beside its payload, about.
-const ENTRY_OVERHEAD: usize = 128;
 
 /// A member's log and vote. A cheap handle.
 #[derive(Clone, Default)]
@@ -51,127 +71,6 @@ pub struct LogStore {
     durable: Option<(Wal, Key)>,
     /// What of it the disk does not have yet.
     pub pending: Arc<Pending>,
-}
-
-/// What is in memory of a log.
-#[derive(Default)]
-pub struct Log {
-    vote: Option<Vote>,
-    /// The last entry known to be committed.
-    pub committed: Option<LogId>,
-    /// Whether `committed` is new to the write-ahead log; it gets there with the next entries.
-    committed_moved: bool,
-    /// The last entry purged.
-    purged: Option<LogId>,
-    /// The last entry that is not in memory: purged, or only in the files.
-    dropped: Option<LogId>,
-    /// All after it, without a gap.
-    entries: VecDeque<Entry>,
-    bytes: usize,
-}
-
-/// What an entry costs in memory.
-pub fn entry_bytes(entry: &Entry) -> usize {
-    match &entry.payload {
-        EntryPayload::Normal(proposal) => proposal.bytes.len() + ENTRY_OVERHEAD,
-        EntryPayload::Blank | EntryPayload::Membership(_) => ENTRY_OVERHEAD,
-    }
-}
-
-impl Log {
-    /// The index of the first entry in memory.
-    fn first(&self) -> u64 {
-        self.entries
-            .front()
-            .map_or_else(|| self.dropped.map_or(0, |id| id.index + 1), |entry| entry.log_id.index)
-    }
-
-    /// An empty one whose entries up to `purged` are elsewhere.
-    pub fn after(vote: Option<Vote>, purged: Option<LogId>) -> Log {
-        Log { vote, purged, dropped: purged, ..Log::default() }
-    }
-
-    /// Goes on behind this entry; it and all before it are in the files only.
-    pub fn skip_to(&mut self, last: Option<LogId>) {
-        (self.dropped, self.entries, self.bytes) = (last, VecDeque::new(), 0);
-    }
-
-    /// The last entry's id, purged or not.
-    pub fn last(&self) -> Option<LogId> {
-        self.entries.back().map(|entry| entry.log_id).or(self.dropped)
-    }
-
-    /// Appends an entry, which must be the next one.
-    pub fn push(&mut self, entry: Entry) -> Result<(), io::Error> {
-        let (next, index) = (self.first() + self.entries.len() as u64, entry.index());
-        if index != next {
-            let why = format!("entry {index} does not follow a log that ends before {next}");
-            return Err(io::Error::new(io::ErrorKind::InvalidInput, why));
-        }
-        self.bytes += entry_bytes(&entry);
-        self.entries.push_back(entry);
-        Ok(())
-    }
-
-    /// The index up to which entries have to go so that at most `keep` bytes stay, never beyond `applied`. `None`: none has to.
-    fn excess(&self, keep: usize, applied: u64) -> Option<u64> {
-        let mut left = self.bytes;
-        let too_many = self.entries.iter().take_while(|entry| {
-            let is_over = left > keep && entry.log_id.index <= applied;
-            left -= entry_bytes(entry);
-            is_over
-        });
-        too_many.last().map(|entry| entry.log_id.index)
-    }
-
-    /// Leaves the oldest entries to the files until at most `keep` bytes stay, or what is not in the state (up to `applied`).
-    pub fn shrink(&mut self, keep: usize, applied: u64) {
-        self.excess(keep, applied).into_iter().for_each(|upto| self.drop_front(upto));
-    }
-
-    fn drop_back(&mut self, unwanted: impl Fn(&Entry) -> bool) {
-        while let Some(entry) = self.entries.pop_back() {
-            if !unwanted(&entry) {
-                return self.entries.push_back(entry);
-            }
-            self.bytes -= entry_bytes(&entry);
-        }
-    }
-
-    fn drop_front(&mut self, upto: u64) {
-        let count = self.positions(..=upto).end;
-        for entry in self.entries.drain(..count) {
-            self.bytes -= entry_bytes(&entry);
-            self.dropped = Some(entry.log_id);
-        }
-    }
-
-    /// Of a range of indexes, those that are in the files only.
-    fn spilled(&self, range: impl RangeBounds<u64>) -> Range<u64> {
-        let Range { start, end } = bounded(range);
-        start.max(self.purged.map_or(0, |id| id.index + 1))..end.min(self.first())
-    }
-
-    /// The positions in `entries` of a range of indexes, as far as they are in memory.
-    fn positions(&self, range: impl RangeBounds<u64>) -> Range<usize> {
-        let (first, Range { start, end }) = (self.first(), bounded(range));
-        let position = |index: u64| (index.saturating_sub(first)).min(self.entries.len() as u64) as usize;
-        position(start)..position(end).max(position(start))
-    }
-}
-
-fn bounded(range: impl RangeBounds<u64>) -> Range<u64> {
-    let start = match range.start_bound() {
-        Bound::Included(index) => *index,
-        Bound::Excluded(index) => index.saturating_add(1),
-        Bound::Unbounded => 0,
-    };
-    let end = match range.end_bound() {
-        Bound::Included(index) => index.saturating_add(1),
-        Bound::Excluded(index) => *index,
-        Bound::Unbounded => u64::MAX,
-    };
-    start..end
 }
 
 impl LogStore {
@@ -228,9 +127,9 @@ impl LogStore {
     /// Whether the committed entries behind `applied` have more than so many bytes.
     pub fn is_backlog_over(&self, applied: u64, limit: usize) -> bool {
         let (log, mut bytes) = (self.log.lock(), 0);
-        let backlog = log.positions(applied + 1..=log.committed.map_or(0, |id| id.index));
-        log.bytes > limit
-            && log.entries.range(backlog).any(|entry| {
+        let backlog = applied + 1..=log.committed.map_or(0, |id| id.index);
+        log.bytes() > limit
+            && log.range(backlog).any(|entry| {
                 bytes += entry_bytes(entry);
                 bytes > limit
             })
@@ -275,7 +174,7 @@ impl LogStore {
 
     /// Bytes of the entries in memory.
     pub fn bytes(&self) -> usize {
-        self.log.lock().bytes
+        self.log.lock().bytes()
     }
 
     /// The same with what it takes to find the others.
@@ -372,9 +271,7 @@ impl LogStore {
     }
 
     fn entries(&self, range: impl RangeBounds<u64>) -> Vec<Entry> {
-        let log = self.log.lock();
-        let positions = log.positions(range);
-        log.entries.range(positions).cloned().collect()
+        self.log.lock().range(range).cloned().collect()
     }
 }
 
@@ -425,7 +322,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
             bytes += entry_bytes(entry);
             before == 0 || bytes <= READ_BYTES
         };
-        Ok(log.entries.range(log.positions(start..end)).take_while(within).cloned().collect())
+        Ok(log.range(start..end).take_while(within).cloned().collect())
     }
 
     /// The apply path: hands the proposals' local parts over instead of sharing them, so that a log kept for
@@ -438,7 +335,6 @@ impl RaftLogReader<TypeConfig> for LogStore {
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
         let mut log = self.log.lock();
-        let positions = log.positions(range);
         let hand_over = |entry: &mut Entry| {
             let mut handed = entry.clone();
             if let (EntryPayload::Normal(kept), EntryPayload::Normal(handed)) =
@@ -448,7 +344,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
             }
             Ok(handed)
         };
-        let entries: Vec<_> = log.entries.range_mut(positions).map(hand_over).collect();
+        let entries: Vec<_> = log.range_mut(range).map(hand_over).collect();
         stream::iter(entries)
     }
 }
@@ -458,7 +354,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn get_log_state(&mut self) -> Result<LogState<TypeConfig>, io::Error> {
         let log = self.log.lock();
-        Ok(LogState { last_purged_log_id: log.purged, last_log_id: log.last() })
+        Ok(LogState { last_purged_log_id: log.purged(), last_log_id: log.last() })
     }
 
     async fn get_log_reader(&mut self) -> LogStore {
@@ -556,12 +452,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn truncate_after(&mut self, last: Option<LogIdOf<TypeConfig>>) -> Result<(), io::Error> {
-        let mut log = self.log.lock();
-        log.drop_back(|entry| last.is_none_or(|last| entry.log_id.index > last.index));
-        if log.dropped.map(|id| id.index) > last.map(|id| id.index) {
-            log.dropped = last.max(log.purged);
-        }
-        drop(log);
+        self.log.lock().truncate_after(last);
         if let Some((wal, key)) = &self.durable {
             let first_gone = last.map_or(0, |last| last.index + 1);
             wal.append([Record::new(Kind::Truncate, *key, 0, first_gone)], Box::new(drop));
@@ -573,11 +464,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let mut log = self.log.lock();
         // Beyond the log's end: a snapshot was installed. (Otherwise the files keep what goes from memory.)
         let jump = log.last().is_none_or(|last| last.index < upto.index);
-        log.drop_front(upto.index);
-        log.purged = log.purged.max(Some(upto));
-        if log.dropped.is_none_or(|dropped| dropped.index <= upto.index) {
-            log.dropped = log.purged;
-        }
+        log.purge(upto);
         drop(log);
         if let Some((wal, key)) = self.durable.as_ref().filter(|_| jump) {
             wal.append([record(Kind::Purge, *key, upto)], Box::new(drop));
@@ -592,6 +479,9 @@ fn record(kind: Kind, key: Key, id: LogId) -> Record<'static> {
 
 #[cfg(test)]
 mod tests {
+    use futures::StreamExt;
+    use openraft::alias::CommittedLeaderIdOf;
+
     use super::*;
     use crate::proposal::Proposal;
     use crate::wal::disk::Disk;
@@ -600,9 +490,6 @@ mod tests {
     use crate::wal::simulated::SimulatedDisk;
     use crate::wal::trust::Sync;
     use crate::wal::writer::Sizes;
-    use bytes::Bytes;
-    use futures::StreamExt;
-    use openraft::alias::CommittedLeaderIdOf;
 
     fn id(index: u64) -> LogId {
         LogId::new(CommittedLeaderIdOf::<TypeConfig>::new(1), index)

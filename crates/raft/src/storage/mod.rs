@@ -5,6 +5,7 @@ pub mod attempts;
 pub(crate) mod kept;
 mod loading;
 pub(crate) mod log_store;
+pub(crate) mod memory_log;
 pub(crate) mod pending;
 pub(crate) mod pulling;
 mod records;

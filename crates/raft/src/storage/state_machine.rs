@@ -21,9 +21,9 @@ use crate::runtime::types::{LogId, Membership, SnapshotMeta, StoredMembership, T
 use crate::storage::applier::{Applier, Progress};
 use crate::storage::kept::Kept;
 use crate::storage::loading::load;
-use crate::storage::log_store::entry_bytes;
+use crate::storage::memory_log::entry_bytes;
 use crate::storage::pulling::Pulling;
-use crate::storage::snapshot_file::Finished;
+use crate::storage::snapshot_file::writer::Finished;
 use crate::workers::Strand;
 
 /// Bytes of entries that are handed over and not applied. Further ones stay in the log until there is room.

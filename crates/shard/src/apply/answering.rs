@@ -9,7 +9,8 @@ use slotcast_keyspace::locked::Needs;
 use slotcast_wire::args::Args;
 use slotcast_wire::reply::Reply;
 
-use crate::apply::machine::{Entry, ShardMachine};
+use crate::apply::entry::Entry;
+use crate::apply::machine::ShardMachine;
 use crate::asker::{Asker, Occasion, PieceReply, RELAYED};
 use crate::blocking::waiters::Waiter;
 use crate::forwarding::kept::MAX_SPARE;

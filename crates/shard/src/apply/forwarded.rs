@@ -5,7 +5,8 @@ use std::sync::atomic::Ordering;
 use slotcast_keyspace::locked::Needs;
 use slotcast_wire::reply::{Proto, Reply};
 
-use crate::apply::machine::{Entry, ShardMachine};
+use crate::apply::entry::Entry;
+use crate::apply::machine::ShardMachine;
 use crate::asker::{Asker, Occasion, PieceReply, RELAYED};
 use crate::forwarding::kept::MAX_SPARE;
 use crate::forwarding::outcome::{Outcome, Told, read_answer};

@@ -1,9 +1,11 @@
 //! The shard's state machine: committed entries and snapshots into the keyspace.
 
 mod answering;
+pub(crate) mod entry;
 mod forwarded;
 pub(crate) mod lookahead;
 pub mod machine;
 pub mod replica;
 pub mod samples;
 mod snapshot;
+mod units;

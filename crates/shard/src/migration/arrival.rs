@@ -8,8 +8,9 @@ use slotcast_raft::machine::TooNew;
 use slotcast_wire::reply::{Proto, Reply};
 
 use crate::Shard;
+use crate::apply::entry::Entry;
 use crate::apply::lookahead::Lookahead;
-use crate::apply::machine::{Entry, ShardMachine};
+use crate::apply::machine::ShardMachine;
 use crate::asker::{Asker, Occasion};
 use crate::log::proposal;
 use crate::migration::departure::sweeps;

@@ -1,0 +1,245 @@
+//! Findings about the shards and the metadata group: whether each has a leader, and enough replicas that vote and keep up.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use slotcast_base::id::{GroupId, MemberId, NodeId};
+use slotcast_wire::slot::SLOTS;
+
+use crate::Shard;
+use crate::copies::CopyState;
+use crate::health::report::{Known, Report};
+use crate::health::{Case, State};
+
+/// The fewest voters that bear the loss of one.
+const REDUNDANT: usize = 3;
+/// A copy that votes lacks fewer entries than this, unless something holds it up. From version 6 its node tells of a lag by itself.
+const LAGS: u64 = 10_000;
+
+/// The way back from the loss of a majority.
+const RECOVER: &str = "CLUSTER RECOVER FORCE goes on with what is left, and says what may be missing";
+
+impl Case<'_> {
+    pub(super) fn shards(&self) -> Vec<(State, String)> {
+        let topology = &self.view.topology;
+        let mut found = Vec::new();
+        let mut fewer: BTreeMap<(usize, usize), Vec<String>> = BTreeMap::new();
+        for (id, shard) in &topology.shards {
+            let lost: BTreeSet<NodeId> = shard.voting().filter(|node| !self.lives(*node)).collect();
+            let wanted = shard.voting().count();
+            let living = wanted - lost.len();
+            match self.leader(*id) {
+                None => found.push((State::Down, self.leaderless(*id, shard, &lost))),
+                Some(leader) => {
+                    found.extend(self.lagging(*id, leader));
+                    if living < wanted {
+                        fewer.entry((living, wanted)).or_default().push(id.0.to_string());
+                    }
+                }
+            }
+        }
+        for ((living, wanted), shards) in fewer {
+            let more = living.saturating_sub(wanted / 2 + 1);
+            let bears = match more {
+                0 => "the loss of another node may stop them".to_owned(),
+                more => format!("they bear the loss of {more} more"),
+            };
+            let shards = shards.join(", ");
+            found.push((
+                State::Degraded,
+                format!("{living} of {wanted} copies live of these shards: {shards}. They are served, but {bears}."),
+            ));
+        }
+        let unassigned = SLOTS - topology.slots.assigned();
+        if unassigned > 0 && !topology.shards.is_empty() {
+            found.push((State::Down, format!("{unassigned} slots belong to no shard.")));
+        }
+        found
+    }
+
+    fn leaderless(&self, id: GroupId, shard: &Shard, lost: &BTreeSet<NodeId>) -> String {
+        let ranges = self.view.topology.slots.ranges().into_iter().filter(|range| range.shard == id);
+        let slots: Vec<String> = ranges.map(|range| format!("{}-{}", range.first, range.last)).collect();
+        let wanted = shard.voting().count();
+        let living = wanted - lost.len();
+        let what = format!("Shard {id} (slots {}) is not served", slots.join(", "), id = id.0);
+        let needed = wanted / 2 + 1;
+        if living < needed {
+            let lost = self.names(lost);
+            let away = self.view.topology.away();
+            let instead = away.keys().next().map(|region| {
+                format!(" If home is gone for good, CLUSTER PROMOTE {region} FORCE, said to a node there, goes on without it.")
+            });
+            return format!(
+                "{what}: {living} of its {wanted} copies live, and it takes {needed}. Start {lost} again.{}",
+                instead.unwrap_or_else(|| format!(" If they are gone for good, {RECOVER}."))
+            );
+        }
+        format!(
+            "{what}: it has no leader. An election takes less than a second; if this stays so, the logs of {} say what \
+             they wait for. If most of its copies are lost for good, {RECOVER}.",
+            self.names(&shard.voting().collect::<Vec<_>>())
+        )
+    }
+
+    /// Copies that the leader is still bringing up, or that cannot follow it.
+    fn lagging(&self, id: GroupId, leader: NodeId) -> Vec<(State, String)> {
+        let Some(Known::Says(report, _)) = self.nodes.get(&leader) else { return Vec::new() };
+        let copies = report.led.get(&id).into_iter().flat_map(|led| &led.copies);
+        let shard = self.view.topology.shards.get(&id);
+        let is_to_vote = |node| shard.is_none_or(|shard| !shard.following.contains(&node));
+        let is_brought_up = |copy: &&CopyState| !copy.votes && is_to_vote(copy.node);
+        let lags = copies.filter(|copy| self.lives(copy.node) && (is_brought_up(copy) || copy.behind > LAGS));
+        let sentence = |node, behind| {
+            format!(
+                "The copy of shard {} on {node} is being brought up: it lacks {behind} entries. Wait for it before \
+                     another node is stopped.",
+                id.0
+            )
+        };
+        lags.map(|copy| (State::Degraded, sentence(self.name(copy.node), copy.behind))).collect()
+    }
+
+    /// Regions that lack copies to read.
+    pub(super) fn regions(&self) -> Vec<(State, String)> {
+        let topology = &self.view.topology;
+        let mut found = Vec::new();
+        for (region, nodes) in topology.away() {
+            let has_copy =
+                |shard: &Shard| nodes.iter().any(|id| shard.copies.contains_key(id) && self.lives(*id));
+            let lacking = topology.shards.iter().filter(|(_, shard)| !has_copy(shard));
+            let lacking: Vec<String> = lacking.map(|(id, _)| id.0.to_string()).collect();
+            if !lacking.is_empty() {
+                let what = format!(
+                    "Region {region} has no copy that answers of these shards: {}",
+                    lacking.join(", ")
+                );
+                let why = "Until its nodes answer, or others there have taken over, they are read elsewhere";
+                found.push((State::Degraded, format!("{what}. {why}.")));
+            }
+        }
+        found
+    }
+
+    /// Shards go on without the metadata group, until one of them needs it.
+    pub(super) fn ungoverned(&self) -> Option<String> {
+        let is_ungoverned =
+            |report: &Report| report.standing.as_ref().is_some_and(|standing| !standing.is_governed);
+        let nodes = self.reports().filter(|(id, report)| self.lives(*id) && is_ungoverned(report));
+        let nodes: Vec<NodeId> = nodes.map(|(id, _)| id).collect();
+        (!nodes.is_empty() && !self.view.topology.nodes.is_empty()).then(|| {
+            format!(
+                "No leader of the metadata group is heard on {}: no node can join or be replaced without one. If most nodes are \
+                 gone for good, {RECOVER}.",
+                self.names(&nodes)
+            )
+        })
+    }
+
+    /// The topology only says who is to vote. Until a group's own log says so too, the loss of one node may stop it for good.
+    pub(super) fn unsettled(&self) -> Option<String> {
+        let topology = &self.view.topology;
+        let silent = self.nodes.keys().copied().filter(|id| !self.lives(*id)).collect();
+        let wanted = |group: GroupId| match topology.shards.get(&group) {
+            Some(shard) => shard.voting().filter(|id| self.lives(*id)).map(|id| shard.copies[&id]).collect(),
+            None => {
+                let living = topology.meta.iter().filter(|(id, _)| self.lives(**id));
+                &topology.meta_voters(&silent) & &living.map(|(_, member)| *member).collect()
+            }
+        };
+        let led =
+            self.reports().flat_map(|(_, report)| &report.standing).flat_map(|standing| &standing.voters);
+        let known = led.filter(|(group, _)| **group == GroupId::META || topology.shards.contains_key(group));
+        // A member that was replaced is gone, but still counts against the majority.
+        let is_replaced = |group: &GroupId, member: &MemberId| match topology.shards.get(group) {
+            Some(shard) => !shard.copies.values().chain(shard.leaving.values()).any(|held| held == member),
+            None => !topology.meta.values().any(|held| held == member),
+        };
+        let lacking = known.filter(|(group, voters)| {
+            !voters.is_superset(&wanted(**group)) || voters.iter().any(|member| is_replaced(group, member))
+        });
+        let mut groups: BTreeSet<GroupId> = lacking.map(|(group, _)| *group).collect();
+        // Between two leaders nobody speaks for a group. A shard's lack of a leader has its own sentence.
+        let standings = Vec::from_iter(self.reports().flat_map(|(_, report)| &report.standing));
+        if standings.len() == self.nodes.len() && standings.iter().all(|standing| standing.is_governed) {
+            let served = topology.shards.keys().copied().filter(|id| self.leader(*id).is_some());
+            let is_unheard =
+                |group: &GroupId| !standings.iter().any(|standing| standing.voters.contains_key(group));
+            groups.extend(served.chain([GroupId::META]).filter(is_unheard));
+        }
+        let groups: Vec<String> = groups.iter().map(GroupId::to_string).collect();
+        (!groups.is_empty()).then(|| {
+            format!(
+                "New copies do not vote yet in these groups: {}. Wait for them before a node is stopped.",
+                groups.join(", ")
+            )
+        })
+    }
+
+    /// Not wrong if somebody has chosen so few nodes or copies.
+    pub(super) fn fragile(&self) -> Option<(State, String)> {
+        let topology = &self.view.topology;
+        let possible = topology.shape.map_or(0, |shape| shape.copies).min(topology.at_home().count());
+        let state = if possible < REDUNDANT { State::Good } else { State::Degraded };
+        let fragile = topology.shards.iter().filter(|(_, shard)| shard.voting().count() < REDUNDANT);
+        let fragile: Vec<String> = fragile.map(|(id, _)| id.0.to_string()).collect();
+        (!fragile.is_empty()).then(|| {
+            let shards = fragile.join(", ");
+            (
+                state,
+                format!(
+                    "These shards bear no loss of a node, which takes three copies on three nodes: {shards}."
+                ),
+            )
+        })
+    }
+
+    pub(super) fn migrating(&self) -> Option<String> {
+        let topology = &self.view.topology;
+        let slots = topology.migrations.left(&topology.slots);
+        (slots > 0).then(|| format!("{slots} slots are on their way to other shards."))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::health::examine;
+    use crate::health::report::Standing;
+    use crate::health::tests::{assert_says, id, leading, view, well};
+
+    #[test]
+    fn a_shard_is_not_served_by_a_node_that_only_led_it_before_its_restart() {
+        let mut nodes = well();
+        nodes.insert(id(2), Known::Says(leading(&[]), 0));
+        assert_says(&examine(&view(&[], 3), &nodes), State::Down, &["Shard 2"]);
+        nodes.insert(id(3), Known::Says(leading(&[2, 3]), 0));
+        assert_says(&examine(&view(&[], 3), &nodes), State::Good, &[]);
+    }
+
+    #[test]
+    fn a_cluster_is_not_good_before_its_groups_have_the_voters_that_the_topology_names() {
+        let view = view(&[], 3);
+        let first: BTreeSet<MemberId> = view.topology.shards[&GroupId(1)].copies.values().copied().collect();
+        let with = |meta: &[MemberId], shard: &BTreeSet<MemberId>| {
+            let voters =
+                [(GroupId::META, meta.iter().copied().collect()), (GroupId(1), shard.clone())].into();
+            let standing = Some(Standing { is_governed: true, voters, ..Standing::default() });
+            let mut nodes = well();
+            nodes.insert(id(1), Known::Says(Report { standing, ..leading(&[1]) }, 0));
+            examine(&view, &nodes)
+        };
+        assert_says(&with(&[1, 2, 3], &first), State::Good, &[]);
+        assert_says(&with(&[1, 2, 3, 99], &first), State::Degraded, &["in these groups: meta."]);
+        assert_says(&with(&[1, 2], &first), State::Degraded, &["in these groups: meta."]);
+        assert_says(&with(&[1, 2, 3], &BTreeSet::new()), State::Degraded, &["in these groups: shard-1."]);
+    }
+
+    #[test]
+    fn too_few_replicas_are_good_only_if_no_more_are_wanted() {
+        for (copies, state) in [(2, State::Good), (3, State::Degraded)] {
+            let mut view = view(&[], 2);
+            std::sync::Arc::make_mut(&mut view.topology).shape = Some(crate::Shape { shards: 3, copies });
+            assert_says(&examine(&view, &well()), state, &["bear no loss of a node"]);
+        }
+    }
+}
