@@ -58,6 +58,15 @@ const NOT_GATES: &[(&str, &str)] = &[
     ("crates/shard/src/log/proposal.rs", "[FORM_"),
 ];
 
+/// The files that put a request's phases in order. Only they give `Dispatch` methods, since those can reach every phase.
+const DISPATCHER: &[&str] = &["src/server/dispatch/mod.rs", "src/server/dispatch/transaction.rs"];
+
+/// The phases' folder. Rust lets its files see the private fields of `Dispatch`, so they may not name that type.
+const PHASES: &str = "src/server/dispatch/";
+
+/// The one other file in that folder that names `Dispatch`: it creates one for forwarded requests.
+const REMOTE_DISPATCH: &str = "src/server/dispatch/remote.rs";
+
 const LONGEST_FILE: usize = 700;
 const LONGEST_FUNCTION: usize = 70;
 
@@ -316,6 +325,34 @@ fn version_gates_are_listed_in_one_place() {
     assert_clean(server().iter().flat_map(stray_gates));
 }
 
+fn dispatcher_leaks(source: &Source) -> Vec<String> {
+    let mut findings = Vec::new();
+    if !source.path.starts_with("src/") || DISPATCHER.contains(&source.path.as_str()) {
+        return findings;
+    }
+    let is_phase = source.path.starts_with(PHASES) && source.path != REMOTE_DISPATCH;
+    for (number, line) in source.code() {
+        if !line.split(|c: char| !c.is_alphanumeric()).any(|word| word == "Dispatch") {
+            continue;
+        }
+        if line.trim_start().starts_with("impl") {
+            findings.push(source.finding(number, format!("`impl Dispatch` is for {DISPATCHER:?}")));
+        } else if is_phase {
+            findings.push(source.finding(number, "a phase takes what it needs as arguments, not `Dispatch`"));
+        }
+    }
+    findings
+}
+
+#[test]
+fn phases_do_not_know_the_dispatcher() {
+    let sources = server();
+    for file in DISPATCHER {
+        assert!(sources.iter().any(|source| source.path == *file), "there is no {file}");
+    }
+    assert_clean(sources.iter().flat_map(dispatcher_leaks));
+}
+
 fn long_functions(source: &Source) -> Vec<String> {
     let mut findings = Vec::new();
     for (number, line) in
@@ -540,6 +577,18 @@ mod rules {
         ] {
             assert_eq!(findings(good), 0, "{good}");
         }
+    }
+
+    #[test]
+    fn dispatcher() {
+        let findings = |path: &str, text: &str| dispatcher_leaks(&Source::new(path, text)).len();
+        let methods = "impl<'a> Dispatch<'a> {";
+        let argument = "fn check(dispatch: &mut Dispatch<'_>) {";
+        assert_eq!(findings(DISPATCHER[0], methods), 0);
+        assert_eq!(findings(REMOTE_DISPATCH, methods), 1);
+        assert_eq!(findings("src/server/wait/blocking.rs", methods), 1);
+        assert_eq!(findings("src/server/dispatch/routing/mod.rs", argument), 1);
+        assert_eq!(findings("src/server/connection/mod.rs", argument), 0);
     }
 
     #[test]

@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use tracing::info;
 
 use crate::server::Server;
-use crate::server::dispatch::standalone::FRESH;
+use crate::server::dispatch::routing::standalone::FRESH;
 
 /// A replica that only lags may still catch up and announce what it has missed. Its subscribers wait for so long.
 const PATIENCE: Duration = Duration::from_secs(5);

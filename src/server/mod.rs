@@ -8,7 +8,7 @@
 pub(crate) mod admin;
 pub mod connection;
 pub(crate) mod console;
-pub mod dispatch;
+pub(crate) mod dispatch;
 pub mod drain;
 pub(crate) mod fence;
 pub mod forwarded;

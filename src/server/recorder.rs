@@ -3,7 +3,7 @@
 //! A request is recorded once, when it has its reply, however often it was tried and whichever way it took. Errors are told from
 //! the bytes of the reply, whoever has written them. Most requests need nothing but [`Recorder::count`].
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use slotcast_base::metrics::calls::{Calls, Figures};
 use slotcast_base::metrics::latency::Event;
@@ -77,6 +77,8 @@ pub struct Recorder<'a> {
     pub looks_at_all: bool,
     pub recorded: Recorded,
     processed: u64,
+    /// How long the last request took to come as far as it has, if it was timed.
+    took: Option<Duration>,
     /// The keys that the turn's reads looked up.
     pub lookups: Lookups,
 }
@@ -86,8 +88,17 @@ impl<'a> Recorder<'a> {
     pub fn new(server: &'a Server, live: &Live, recorded: Recorded) -> Self {
         let (slower_than, notes_from, looks_at_all, processed, lookups) = Default::default();
         let calls = server.context.metrics.calls.here();
-        let mut recorder =
-            Self { server, calls, slower_than, notes_from, looks_at_all, recorded, processed, lookups };
+        let mut recorder = Self {
+            server,
+            calls,
+            slower_than,
+            notes_from,
+            looks_at_all,
+            recorded,
+            processed,
+            took: None,
+            lookups,
+        };
         recorder.follow(live);
         recorder
     }
@@ -102,6 +113,18 @@ impl<'a> Recorder<'a> {
     #[inline]
     pub fn wants_time(&self, entry: &Entry) -> bool {
         entry.may_be_slow || self.looks_at_all || Calls::of(self.calls, entry.number).is_due()
+    }
+
+    /// Notes how long a request has taken so far, if it was timed from `begun`.
+    #[inline]
+    pub fn note_time(&mut self, begun: Option<Instant>) {
+        self.took = begun.map(|begun| begun.elapsed());
+    }
+
+    /// The time that was last [noted](Recorder::note_time).
+    #[inline]
+    pub fn took(&self) -> Option<Duration> {
+        self.took
     }
 
     /// Whether [`Recorder::count`] is enough for requests that took so long together, and have these replies.

@@ -13,3 +13,4 @@ pub(crate) mod scraping;
 pub(crate) mod sentinel;
 pub(crate) mod settings_report;
 pub(crate) mod skipping;
+pub(crate) mod topology_changes;

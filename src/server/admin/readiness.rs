@@ -8,7 +8,7 @@ use slotcast_raft::group::Group;
 use tokio::time::Instant;
 
 use crate::server::Server;
-use crate::server::dispatch::standalone::FRESH;
+use crate::server::dispatch::routing::standalone::FRESH;
 
 /// Why it should not, in words for the operator.
 pub fn obstacle(server: &Server) -> Option<String> {

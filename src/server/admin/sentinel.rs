@@ -19,8 +19,8 @@ use tokio::io::ReadBuf;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::server::Server;
+use crate::server::admin::topology_changes::changed_topology;
 use crate::server::connection::socket::Socket;
-use crate::server::dispatch::moving::changed_topology;
 
 /// Bytes read at once. Their replies are sent before more is read.
 const READ: usize = 1024;

@@ -6,13 +6,14 @@
 use std::time::Duration;
 
 use slotcast_base::time::Millis;
+use slotcast_session::Session;
 use slotcast_session::verdict::Verdict;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::server::Server;
 use crate::server::connection::socket::Socket;
-use crate::server::dispatch::Dispatch;
 use crate::server::dispatch::step::{Obstacle, Task};
+use crate::server::dispatch::turn::Turn;
 use crate::server::wait::pending::Awaited;
 
 /// A client may have given up behind a request that took so long.
@@ -63,7 +64,7 @@ impl Delay {
 
     /// Whether the requests that a turn is about to begin have to [wait](Delay::wait_out).
     #[inline]
-    pub fn holds(&mut self, turn: &Dispatch<'_>, is_split: bool) -> bool {
+    pub fn holds(&mut self, turn: &Turn<'_>, session: &Session, is_split: bool) -> bool {
         let are_new = turn.view.is_some() && !is_split && !std::mem::take(&mut self.is_repeat);
         self.was_long = are_new && self.is_long(turn.server, turn.now);
         if are_new {
@@ -71,9 +72,7 @@ impl Delay {
             self.has_met_work = false;
         }
         // In this order: the fence opens again only when it has killed.
-        self.was_long
-            || turn.server.fence.holds(&turn.server.context, turn.now)
-            || turn.session.client.is_killed()
+        self.was_long || turn.server.fence.holds(&turn.server.context, turn.now) || session.client.is_killed()
     }
 
     /// Whether the request that has waited is to run by itself, so that its reply can show whether its client has given up.

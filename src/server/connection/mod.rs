@@ -42,7 +42,6 @@ use tokio::task::yield_now;
 use tokio::time::Sleep;
 use tracing::debug;
 
-use crate::server::Server;
 use crate::server::connection::batch::Batch;
 use crate::server::connection::holding::Delay;
 use crate::server::connection::input::Input;
@@ -50,17 +49,17 @@ use crate::server::connection::renaming::Renaming;
 use crate::server::connection::socket::Socket;
 use crate::server::dispatch::Dispatch;
 use crate::server::dispatch::afar::Afar;
-use crate::server::dispatch::gather::Gather;
 use crate::server::dispatch::piece::first_request;
+use crate::server::dispatch::requester::Requester;
 use crate::server::dispatch::step::{Step, Task};
 use crate::server::drain::Serving;
 use crate::server::push::feeding::Feeding;
 use crate::server::push::outbox::Outbox;
 use crate::server::recorder::Recorded;
-use crate::server::rewriting;
 use crate::server::wait::confirmed::Confirmed;
 use crate::server::wait::pending::{Awaited, Deadlines, Pending};
 use crate::server::wait::written::Written;
+use crate::server::{Server, rewriting};
 
 /// Bytes read at once.
 const READ_BYTES: usize = 64 << 10;
@@ -141,7 +140,7 @@ pub(crate) struct Connection {
 }
 
 /// What a turn ends with.
-enum Turn {
+enum TurnEnd {
     Wait(Pending),
     /// Its replies are kept until other nodes have had their say in them.
     Amend,
@@ -209,7 +208,7 @@ impl Connection {
     pub async fn run(mut self) {
         loop {
             match std::future::poll_fn(|task| self.poll_turn(task)).await {
-                Ok(Turn::Wait(pending)) => {
+                Ok(TurnEnd::Wait(pending)) => {
                     if self.server.journal.is_on() {
                         Box::pin(self.send_journaled()).await;
                     }
@@ -218,11 +217,11 @@ impl Connection {
                     self.settle(pending).await;
                     if shows_writes { self.note_any_write() } else { self.note_replies() }
                 }
-                Ok(Turn::Amend) => {}
-                Ok(Turn::Held) => {
+                Ok(TurnEnd::Amend) => {}
+                Ok(TurnEnd::Held) => {
                     self.closing |= !Box::pin(self.delay.wait_out(&self.server, &self.socket)).await
                 }
-                Ok(Turn::Close) => break,
+                Ok(TurnEnd::Close) => break,
                 Err(error) => {
                     debug!(client = self.session.client.id, %error, "connection ends");
                     break;
@@ -244,16 +243,16 @@ impl Connection {
         self.socket.close();
     }
 
-    fn poll_turn(&mut self, task: &mut TaskContext<'_>) -> Poll<io::Result<Turn>> {
+    fn poll_turn(&mut self, task: &mut TaskContext<'_>) -> Poll<io::Result<TurnEnd>> {
         let mut turn = self.poll_requests(task);
         // A client that takes no replies must not hold up the queue behind it.
         self.queue_head = None;
         if turn.is_pending() && self.stall.as_mut().is_some_and(|stall| stall.as_mut().poll(task).is_ready())
         {
-            turn = self.poll_read_ahead(task).map(|closing| closing.map(|()| Turn::Close));
+            turn = self.poll_read_ahead(task).map(|closing| closing.map(|()| TurnEnd::Close));
         }
         let pending = match &turn {
-            Poll::Ready(Ok(Turn::Wait(pending))) => Some(pending),
+            Poll::Ready(Ok(TurnEnd::Wait(pending))) => Some(pending),
             _ => self.interrupted.as_ref(),
         };
         self.count_memory(pending.map_or(0, |pending| pending.awaited.memory()));
@@ -305,7 +304,7 @@ impl Connection {
         self.input.len() + self.renaming.as_ref().map_or(0, |renaming| renaming.received.len())
     }
 
-    fn poll_requests(&mut self, task: &mut TaskContext<'_>) -> Poll<io::Result<Turn>> {
+    fn poll_requests(&mut self, task: &mut TaskContext<'_>) -> Poll<io::Result<TurnEnd>> {
         SCRATCH.with_borrow_mut(|scratch| {
             loop {
                 self.session.client.register(task.waker());
@@ -317,7 +316,7 @@ impl Connection {
                     }
                     self.invalidate_cache();
                     let _ = self.poll_flush(task)?;
-                    return Poll::Ready(Ok(Turn::Close));
+                    return Poll::Ready(Ok(TurnEnd::Close));
                 }
                 // What cannot be sent yet stays in the outbox, which is bounded.
                 ready!(self.poll_flush(task))?;
@@ -332,7 +331,7 @@ impl Connection {
                 if self.closing {
                     self.invalidate_cache();
                     ready!(self.poll_flush(task))?;
-                    return Poll::Ready(Ok(Turn::Close));
+                    return Poll::Ready(Ok(TurnEnd::Close));
                 }
                 if may_push {
                     self.poll_feed(task);
@@ -342,14 +341,14 @@ impl Connection {
                 }
                 ready!(self.poll_flush(task))?;
                 if let Some(pending) = self.interrupted.take() {
-                    return Poll::Ready(Ok(Turn::Wait(pending)));
+                    return Poll::Ready(Ok(TurnEnd::Wait(pending)));
                 }
                 if (self.server.drains(&self.session.client) || self.serving.is_none())
                     && ready!(self.poll_drained(task))?
                 {
                     // A single node goes on if it cannot save its keys, so its idle clients stay until it has.
                     self.refused = self.server.context.cluster.is_some() || self.serving.is_some();
-                    return if self.refused { Poll::Ready(Ok(Turn::Close)) } else { Poll::Pending };
+                    return if self.refused { Poll::Ready(Ok(TurnEnd::Close)) } else { Poll::Pending };
                 }
                 self.session.journaled.is_writing = false;
                 let halt = match std::mem::take(&mut self.runnable) {
@@ -376,7 +375,7 @@ impl Connection {
         task: &mut TaskContext<'_>,
         halt: Halt,
         scratch: &mut Scratch,
-    ) -> io::Result<Option<Turn>> {
+    ) -> io::Result<Option<TurnEnd>> {
         let has_begun = matches!(&halt, Halt::Wait(pending) if pending.awaited.conduct().has_begun);
         if !self.holds_pushes()
             && !has_begun
@@ -398,7 +397,7 @@ impl Connection {
             Halt::Full => self.runnable = true,
             Halt::Held => {
                 self.runnable = true;
-                return Ok(Some(Turn::Held));
+                return Ok(Some(TurnEnd::Held));
             }
             Halt::Close => self.closing = true,
             // It may wait for ever, so the replies before it leave first.
@@ -407,9 +406,9 @@ impl Connection {
             {
                 self.interrupted = Some(pending);
             }
-            Halt::Wait(pending) => return Ok(Some(Turn::Wait(pending))),
+            Halt::Wait(pending) => return Ok(Some(TurnEnd::Wait(pending))),
         }
-        Ok(is_amended.then_some(Turn::Amend))
+        Ok(is_amended.then_some(TurnEnd::Amend))
     }
 
     /// Whether anything has arrived behind the first unanswered request.
@@ -545,27 +544,26 @@ impl Connection {
         let (shards, stand_ins) =
             (server.shards.load(), session.port.standalone.then(|| server.stand_ins.load()));
         let confirmed = if stand_ins.is_some() { confirmed.clone() } else { std::mem::take(confirmed) };
-        let shards = (&**shards, stand_ins.as_deref().map(Arc::as_ref));
-        let mut dispatch = Dispatch::new(server, session, outbox, out, shards, confirmed);
-        if self.delay.holds(&dispatch, recorded.is_split) {
+        let stand_ins = stand_ins.as_deref().map(Arc::as_ref);
+        let client = Requester { session, outbox, out };
+        let mut dispatch = Dispatch::new(server, client, &shards, stand_ins, confirmed);
+        if self.delay.holds(&dispatch.turn, dispatch.client.session, recorded.is_split) {
             return (0, Halt::Held);
         }
-        dispatch.session.client.last_active.store(dispatch.now, Relaxed);
-        dispatch.recorder.recorded = *recorded;
-        dispatch.wait_for_amendments();
-        dispatch.queue_head = self.queue_head.take();
-        (dispatch.written, dispatch.has_awaited_fills) =
-            (Some(&mut self.written), deadlines.has_awaited_fills);
+        dispatch.client.session.client.last_active.store(dispatch.turn.now, Relaxed);
+        dispatch.resume(*recorded, self.queue_head.take());
+        dispatch.expect_requests(&mut self.written, deadlines.has_awaited_fills);
         let mut at = 0;
         let halt = 'turn: loop {
-            let keyspace_of = |command: &_, slot| dispatch.keyspace_of(command, slot);
+            let keyspace_of =
+                |command: &_, slot| dispatch.router().keyspace_of(&dispatch.turn, command, slot);
             let error = batch.parse(&buf[at..], parser, &limits, keyspace_of);
             let tracked = server.invalidation.table();
             batch.prefetch(&buf[at..], keyspace_of, |key| tracked.prefetch(key));
             for (number, prepared) in batch.requests().iter().enumerate() {
                 let consumed = prepared.consumed();
-                match dispatch.prepared(prepared, &buf[at..]) {
-                    Step::Done if dispatch.out.len() < WRITE_BYTES => at += consumed,
+                match dispatch.request(prepared, &buf[at..]) {
+                    Step::Done if dispatch.client.out.len() < WRITE_BYTES => at += consumed,
                     Step::Done => {
                         // Enough to write first; what was parsed ahead is parsed again.
                         *parser = RequestParser::default();
@@ -584,7 +582,7 @@ impl Connection {
             at += batch.blank();
             match error {
                 // It was parsed within a stranger's limits, behind the AUTH that has lifted them.
-                Some(_) if !was_logged_in && dispatch.session.login.is_authenticated() => {
+                Some(_) if !was_logged_in && dispatch.client.session.login.is_authenticated() => {
                     *parser = RequestParser::default();
                     break Halt::Full;
                 }
@@ -593,19 +591,19 @@ impl Connection {
                     break refuse(&mut dispatch, error);
                 }
                 None if batch.is_last() => break Halt::Starved,
-                None if dispatch.out.len() >= WRITE_BYTES => break Halt::Full,
+                None if dispatch.client.out.len() >= WRITE_BYTES => break Halt::Full,
                 None => {}
             }
         };
         if at > 0 {
             *deadlines = Deadlines::default();
         }
-        *recorded = dispatch.recorder.recorded;
+        *recorded = dispatch.recorder().recorded;
         if halt.keeps_confirmations() {
-            self.confirmed = std::mem::take(&mut dispatch.confirmed);
+            self.confirmed = std::mem::take(&mut dispatch.turn.confirmed);
         }
-        dispatch.session.show();
-        *routed_by = dispatch.view.take();
+        dispatch.client.session.show();
+        *routed_by = dispatch.turn.view.take();
         (at, unless_lease_ran_out(&mut dispatch, halt))
     }
 
@@ -628,13 +626,13 @@ impl Connection {
         let Self { server, session, outbox, output, confirmed, routed_by, recorded, .. } = self;
         let (shards, stand_ins) =
             (server.shards.load(), session.port.standalone.then(|| server.stand_ins.load()));
-        let shards = (&**shards, stand_ins.as_deref().map(Arc::as_ref));
-        let mut dispatch = Dispatch::new(server, session, outbox, output, shards, std::mem::take(confirmed));
-        *routed_by = dispatch.view.clone();
-        dispatch.recorder.recorded = *recorded;
-        dispatch.queue_head = self.queue_head.take();
+        let stand_ins = stand_ins.as_deref().map(Arc::as_ref);
+        let client = Requester { session, outbox, out: output };
+        let mut dispatch = Dispatch::new(server, client, &shards, stand_ins, std::mem::take(confirmed));
+        *routed_by = dispatch.turn.view.clone();
+        dispatch.resume(*recorded, self.queue_head.take());
         let result = f(&mut dispatch);
-        *recorded = dispatch.recorder.recorded;
+        *recorded = dispatch.recorder().recorded;
         result
     }
 }
@@ -652,31 +650,31 @@ fn defer(
         (_, Step::Close) => return (length, Halt::Close),
         (None, _) | (_, Step::Done) => return (length, Halt::Full),
         (Some(entry), Step::Propose(shard)) => {
-            (entry, Awaited::Run(Gather::new(dispatch, limits).submit(&shard, rest, batch, number)))
+            (entry, Awaited::Run(dispatch.gather(limits).submit(&shard, rest, batch, number)))
         }
         (Some(entry), Step::Wait(task @ Task::Afar(Afar::Split(_)))) => {
-            let run = Gather::new(dispatch, limits).submit_split(rest, batch, number);
+            let run = dispatch.gather(limits).submit_split(rest, batch, number);
             (entry, run.map_or(Awaited::Task(task), Awaited::Run))
         }
         (Some(entry), Step::Retry(obstacle)) => (entry, Awaited::Obstacle(obstacle)),
         (Some(entry), Step::Wait(task)) => (entry, Awaited::Task(task)),
     };
-    (0, Halt::Wait(Pending { entry, length, took: dispatch.took, awaited }))
+    (0, Halt::Wait(Pending { entry, length, took: dispatch.recorder().took(), awaited }))
 }
 
 /// Takes a turn's replies back, and closes its connection, if they may be stale.
 #[inline]
 fn unless_lease_ran_out(dispatch: &mut Dispatch<'_>, halt: Halt) -> Halt {
-    if dispatch.out.is_empty() || !dispatch.has_outlasted_a_lease() {
+    if dispatch.client.out.is_empty() || !dispatch.router().leases().has_any_expired() {
         return halt;
     }
-    debug!(client = dispatch.session.client.id, "closed: the lease ran out during its reads");
-    dispatch.out.clear();
-    dispatch.outbox.amendments.take();
+    debug!(client = dispatch.client.session.client.id, "closed: the lease ran out during its reads");
+    dispatch.client.out.clear();
+    dispatch.client.outbox.amendments.take();
     Halt::Close
 }
 
 fn refuse(dispatch: &mut Dispatch<'_>, error: ProtocolError) -> Halt {
-    dispatch.reply().error(&format!("ERR {error}"));
+    dispatch.client.reply().error(&format!("ERR {error}"));
     Halt::Close
 }

@@ -13,14 +13,16 @@ use std::sync::Arc;
 
 use slotcast_base::id::GroupId;
 use slotcast_command::needs::needs;
-use slotcast_command::spec::Flags;
+use slotcast_command::spec::{self, Command, Flags};
 use slotcast_keyspace::locked::Needs;
+use slotcast_session::Session;
 use slotcast_session::entry::Entry;
 use slotcast_session::table::entry_of;
 use slotcast_shard::Shard;
 use slotcast_shard::asker::Asker;
 use slotcast_shard::log::piece::PieceStep;
 use slotcast_shard::log::proposal::{UNIT_HEAD, put_permit, put_request, put_selection};
+use slotcast_shard::log::selection::Selection;
 use slotcast_shard::reply_size::{BATCH_REPLY_BYTES, estimate};
 use slotcast_wire::args::{Args, OwnedArgs};
 use slotcast_wire::request::{Limits, RequestParser};
@@ -29,10 +31,14 @@ use smallvec::SmallVec;
 
 use crate::server::asker;
 use crate::server::connection::batch::{Batch, MAX_BATCH, Prepared};
-use crate::server::dispatch::Dispatch;
+use crate::server::dispatch::admission::Admission;
+use crate::server::dispatch::import::importable_databases;
 use crate::server::dispatch::piece::propose_as;
-use crate::server::dispatch::scripts::Scripted;
+use crate::server::dispatch::routing::Router;
+use crate::server::dispatch::routing::standalone::lacks_databases_for;
+use crate::server::dispatch::scripts::{ScriptJobs, Scripted};
 use crate::server::dispatch::step::Position;
+use crate::server::dispatch::turn::Turn;
 use crate::server::recorder::Sharers;
 use crate::server::script::caller::Postponed;
 use crate::server::split::Split;
@@ -47,10 +53,24 @@ const UNWEIGHED_READS: usize = 8;
 /// A request over several slots that has more words makes runs of its own.
 const MAX_SPLIT_WORDS: usize = 256;
 
-/// A run in the making.
+/// What the connection and the other phases demand of a run.
+pub struct BatchRules<'a> {
+    /// The limits for parsing further requests.
+    pub limits: &'a Limits,
+    /// Every request has to be screened, so none may join the first.
+    pub is_screened: bool,
+    /// Every request has to be timed by itself.
+    pub times_all: bool,
+}
+
+/// A run in the making. It routes and admits the requests behind the first itself.
 pub struct Gather<'a, 'd> {
-    dispatch: &'a mut Dispatch<'d>,
-    limits: &'a Limits,
+    turn: &'a Turn<'d>,
+    session: &'a mut Session,
+    router: &'a mut Router<'d>,
+    admission: &'a mut Admission,
+    jobs: &'a mut ScriptJobs,
+    rules: BatchRules<'a>,
     run: Run,
     pieces: SmallVec<[Draft; 2]>,
     /// Bytes of the units of all.
@@ -105,11 +125,22 @@ impl Draft {
 }
 
 impl<'a, 'd> Gather<'a, 'd> {
-    /// With no request yet. `limits`: the connection's.
-    pub fn new(dispatch: &'a mut Dispatch<'d>, limits: &'a Limits) -> Self {
+    /// An empty run.
+    pub fn new(
+        turn: &'a Turn<'d>,
+        session: &'a mut Session,
+        router: &'a mut Router<'d>,
+        admission: &'a mut Admission,
+        jobs: &'a mut ScriptJobs,
+        rules: BatchRules<'a>,
+    ) -> Self {
         Gather {
-            dispatch,
-            limits,
+            turn,
+            session,
+            router,
+            admission,
+            jobs,
+            rules,
             run: Run::default(),
             pieces: SmallVec::new(),
             bytes: 0,
@@ -136,9 +167,8 @@ impl<'a, 'd> Gather<'a, 'd> {
     /// The same if that request is a write over several slots. `None`: it has to make runs of its own.
     pub fn submit_split(mut self, buf: &[u8], batch: &mut Batch, first: usize) -> Option<Run> {
         let [prepared, _, ..] = batch.requests().get(first..)? else { return None };
-        let entry = prepared
-            .entry
-            .filter(|entry| entry.command.is_write() && self.dispatch.session.is_undisturbed())?;
+        let entry =
+            prepared.entry.filter(|entry| entry.command.is_write() && self.session.is_undisturbed())?;
         let placement = self.place(entry, prepared, buf)?;
         self.note(placement, prepared.consumed(), entry);
         Some(self.go_on(buf, batch, first + 1))
@@ -150,7 +180,7 @@ impl<'a, 'd> Gather<'a, 'd> {
             let rest = &buf[self.run.consumed..];
             if next == MAX_BATCH {
                 // What is no request is met again when its turn comes.
-                batch.parse(rest, &mut RequestParser::default(), self.limits, |_, _| None);
+                batch.parse(rest, &mut RequestParser::default(), self.rules.limits, |_, _| None);
                 next = 0;
             }
             let Some(prepared @ &Prepared { entry: Some(entry), .. }) = batch.requests().get(next) else {
@@ -166,11 +196,10 @@ impl<'a, 'd> Gather<'a, 'd> {
             self.note(placement, prepared.consumed(), entry);
             next += 1;
         }
-        let Gather { dispatch, mut run, pieces, .. } = self;
-        run.charge = dispatch.charge();
-        let session = &*dispatch.session;
+        let Gather { turn, session, admission, rules, mut run, pieces, .. } = self;
+        run.charge = admission.take_charge(turn);
         for Draft { shard, steps, units, sharers, .. } in pieces {
-            let is_quick = sharers.slow == 0 && !dispatch.recorder.looks_at_all;
+            let is_quick = sharers.slow == 0 && !rules.times_all;
             let asker = Asker { is_quick, ..asker(session) };
             run.pieces.push((shard.id, propose_as((session, asker), &shard, steps, units), sharers));
         }
@@ -180,7 +209,7 @@ impl<'a, 'd> Gather<'a, 'd> {
     fn has_room(&self) -> bool {
         self.run.requests.len() + self.run.parts.len() < MAX_STEPS
             && self.bytes < MAX_BYTES
-            && self.dispatch.session.is_undisturbed()
+            && self.session.is_undisturbed()
     }
 
     fn note(&mut self, placement: Placement, length: usize, entry: &'static Entry) {
@@ -190,7 +219,7 @@ impl<'a, 'd> Gather<'a, 'd> {
 
     fn is_query(&self) -> bool {
         let Draft { shard, steps, .. } = &self.pieces[0];
-        shard.outbound.is_query(steps, asker(self.dispatch.session))
+        shard.outbound.is_query(steps, asker(self.session))
     }
 
     /// With memory for about so many requests and bytes.
@@ -212,8 +241,8 @@ impl<'a, 'd> Gather<'a, 'd> {
         *sharers = sharers.and(entry);
         if matches!(step, PieceStep::Logged) {
             let before = units.len();
-            put_selection(self.dispatch.selection(shard, entry.command), units);
-            put_permit(self.dispatch.session.permit(entry.command).as_deref().unwrap_or_default(), units);
+            put_selection(selection(self.turn, shard, entry.command), units);
+            put_permit(self.session.permit(entry.command).as_deref().unwrap_or_default(), units);
             put_request(encoded, units);
             self.bytes += units.len() - before;
             *longest = (*longest).max(units.len() - before);
@@ -231,8 +260,8 @@ impl<'a, 'd> Gather<'a, 'd> {
         let args = prepared.args(buf);
         let command = entry.command;
         // What is denied is answered by itself, and noted.
-        self.dispatch.session.admits(entry, args).ok()?;
-        if self.dispatch.is_screened {
+        self.session.admits(entry, args).ok()?;
+        if self.rules.is_screened {
             return None;
         }
         if entry.session.is_some() {
@@ -242,17 +271,17 @@ impl<'a, 'd> Gather<'a, 'd> {
         let takes_long = command.runs_scripts() && !command.is_write();
         if command.flags.has(Flags::BLOCKING)
             || takes_long
-            || self.dispatch.lacks_databases_for(command, args)
-            || self.dispatch.is_too_new(command, args)
+            || lacks_databases_for(self.turn, command, args)
+            || self.turn.is_too_new(self.session, command, args)
             // MONITOR shows a script before its calls, and other requests when they have executed.
-            || (command.runs_scripts() || self.scripts.is_some()) && self.dispatch.server.monitors.look_on()
+            || (command.runs_scripts() || self.scripts.is_some()) && self.turn.server.monitors.look_on()
         {
             return None;
         }
         let slot = match prepared.slot.map_or_else(|| needs(command, args), |slot| Ok(Needs::Slot(slot))) {
             Ok(needs) => match needs.closed() {
                 Needs::Slot(slot) => slot,
-                Needs::Slots(slots) if self.dispatch.undivided().is_some() => *slots.first()?,
+                Needs::Slots(slots) if self.turn.undivided().is_some() => *slots.first()?,
                 Needs::Slots(_) if command.splits => return self.place_parts(entry, args),
                 _ => return None,
             },
@@ -261,7 +290,7 @@ impl<'a, 'd> Gather<'a, 'd> {
         let owner = self.owner(slot)?;
         let known = self.piece_of(owner);
         // At a cluster's own port a script may come to the keys of any shard that the node leads.
-        if self.scripts.is_some_and(|scripts| Some(scripts) != known) && !self.dispatch.is_standalone() {
+        if self.scripts.is_some_and(|scripts| Some(scripts) != known) && !self.turn.is_standalone() {
             return None;
         }
         let is_read = !command.may_change(args);
@@ -285,7 +314,7 @@ impl<'a, 'd> Gather<'a, 'd> {
 
     /// PUBLISH and SPUBLISH. With one shard a pipeline takes effect in its order, so no write may overtake them there.
     fn place_message(&mut self, entry: &Entry, args: Args<'_>) -> Option<Placement> {
-        if !self.dispatch.is_divided() || self.dispatch.server.monitors.look_on() {
+        if !self.turn.is_divided() || self.turn.server.monitors.look_on() {
             return None;
         }
         match entry.name {
@@ -302,16 +331,16 @@ impl<'a, 'd> Gather<'a, 'd> {
         let is_short =
             args.len() <= MAX_SPLIT_WORDS && args.iter().map(<[u8]>::len).sum::<usize>() <= MAX_BYTES;
         if !is_short
-            || !self.dispatch.is_standalone()
-            || !self.dispatch.is_divided()
-            || self.dispatch.session.stamped
+            || !self.turn.is_standalone()
+            || !self.turn.is_divided()
+            || self.session.stamped
             // A push could pass the reply of a read whose other parts have to be repeated.
-            || self.dispatch.session.tracking.on && !entry.command.is_write()
-            || self.dispatch.server.monitors.look_on()
+            || self.session.tracking.on && !entry.command.is_write()
+            || self.turn.server.monitors.look_on()
         {
             return None;
         }
-        let split = Split::validated(entry.command, args, self.dispatch.rules()).ok()?;
+        let split = Split::validated(entry.command, args, self.turn.rules()).ok()?;
         let lacks_piece = |slot| self.owner(slot).is_some_and(|owner| self.piece_of(owner).is_none());
         if !entry.command.is_write() && split.slots().any(lacks_piece) {
             // A read is worth no entry.
@@ -354,7 +383,7 @@ impl<'a, 'd> Gather<'a, 'd> {
 
     /// The shard of a slot, unless a request for it is put off.
     fn owner(&self, slot: u16) -> Option<GroupId> {
-        self.dispatch.view.as_ref()?.topology.slots.owner(slot).filter(|_| !self.put_off.contains(&slot))
+        self.turn.owner(slot).filter(|_| !self.put_off.contains(&slot))
     }
 
     fn piece_of(&self, shard: GroupId) -> Option<usize> {
@@ -363,20 +392,22 @@ impl<'a, 'd> Gather<'a, 'd> {
 
     /// A shard that takes a slot's requests here and now.
     fn led(&mut self, shard: GroupId, slot: u16) -> Option<&'d Arc<Shard>> {
-        if self.dispatch.is_standalone() {
-            return self.dispatch.find_holder(shard);
+        if self.turn.is_standalone() {
+            return self.router.holder(self.turn, self.session, shard).ok();
         }
-        let shards = self.dispatch.shards;
-        let is_led = self.dispatch.view.as_ref()?.serves(shard) && !self.dispatch.session.port.replica;
-        self.dispatch
-            .under_lease(shards.get(&shard).filter(|shard| is_led && shard.ownership.serves(slot))?)
-            .ok()
+        let shards = self.turn.shards;
+        let is_led = self.turn.view.as_ref()?.serves(shard) && !self.session.port.replica;
+        let shard = shards.get(&shard).filter(|shard| is_led && shard.ownership.serves(slot))?;
+        self.router.require_lease(self.turn, self.session, shard).ok()?;
+        Some(shard)
     }
 
     /// What the request is that the dispatcher has let begin a piece.
     fn first_step(&mut self, shard: &Shard, entry: &Entry, args: Args<'_>) -> PieceStep {
-        let is_script = entry.command.runs_scripts() && self.dispatch.runs_scripts_once();
-        match is_script.then(|| self.dispatch.job_of(args, shard.id)).flatten() {
+        let is_script = entry.command.runs_scripts() && self.turn.runs_scripts_once();
+        let job =
+            is_script.then(|| self.jobs.job_of(self.turn, self.session, self.admission, args, shard.id));
+        match job.flatten() {
             Some(job) => PieceStep::Script(Box::new(job)),
             None if shard.outbound.is_relayed && !entry.command.may_change(args) => {
                 PieceStep::Read(args.into())
@@ -393,9 +424,10 @@ impl<'a, 'd> Gather<'a, 'd> {
         }
         let shard = &self.pieces[piece].shard;
         // One that has to wait, or is refused, begins a run of its own.
-        self.dispatch.admit(shard, &[(entry.command, args)], Position::Further).ok()?;
+        let requests = [(entry.command, args)];
+        self.admission.admit(self.turn, self.session, shard, &requests, None, Position::Further).ok()?;
         if entry.command.runs_scripts() {
-            if self.dispatch.runs_scripts_once() {
+            if self.turn.runs_scripts_once() {
                 return self.script_step((piece, slot), entry, args);
             }
             // It goes into the log itself, and publishes when it is applied.
@@ -403,7 +435,7 @@ impl<'a, 'd> Gather<'a, 'd> {
                 return None;
             }
         }
-        self.dispatch.lend_script(shard, entry.command, args);
+        self.jobs.lend_text(self.turn, shard, entry.command, args);
         Some(if is_read { PieceStep::Read(args.into()) } else { PieceStep::Logged })
     }
 
@@ -415,7 +447,7 @@ impl<'a, 'd> Gather<'a, 'd> {
         args: Args<'_>,
     ) -> Option<PieceStep> {
         let Draft { shard, steps, .. } = &self.pieces[piece];
-        let slots = &self.dispatch.view.as_ref()?.topology.slots;
+        let slots = &self.turn.view.as_ref()?.topology.slots;
         let may_overtake_a_read = self.put_off.iter().any(|slot| slots.owner(*slot) == Some(shard.id));
         let postpones = self.pieces.len() > 1 || self.has_message;
         // A leader's answer to a relayed piece does not tell which of its scripts has published.
@@ -426,10 +458,10 @@ impl<'a, 'd> Gather<'a, 'd> {
             return None;
         }
         let scripted = Scripted { requests: &[(entry.command, args)], watched: None, slot: Some(slot) };
-        let memory = self.dispatch.memory_for(shard, scripted).ok()?;
-        let mut job = self.dispatch.job(scripted, memory);
+        let memory = self.admission.script_memory(self.turn, self.session, shard, scripted.requests).ok()?;
+        let mut job = self.jobs.job(self.turn, self.session, scripted, memory);
         if postpones {
-            let postponed = Postponed::new(self.dispatch.caller());
+            let postponed = Postponed::new(self.jobs.caller(self.turn, self.session));
             job.caller = postponed.caller();
             self.run.postponed.push((self.run.requests.len(), postponed));
         }
@@ -442,6 +474,17 @@ impl<'a, 'd> Gather<'a, 'd> {
         entry.name == "evalsha"
             && self.scripts.is_some()
             && self.pieces.len() > 1
-            && !self.dispatch.shards.values().any(knows)
+            && !self.turn.shards.values().any(knows)
+    }
+}
+
+/// The choice of databases that stands in front of a request in the log.
+fn selection(turn: &Turn<'_>, shard: &Shard, command: &Command) -> Selection {
+    match matches!(command.run, spec::Run::Across(..)) && turn.undivided().is_some() {
+        true => Selection { count: turn.server.context.config.startup.databases, ..shard.selection() },
+        false if matches!(command.run, spec::Run::Import) => {
+            Selection { database: 0, count: importable_databases(turn) }
+        }
+        false => shard.selection(),
     }
 }

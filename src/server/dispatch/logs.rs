@@ -9,8 +9,8 @@ use slotcast_wire::args::Args;
 use slotcast_wire::invalidation::LOG_PREFIX;
 use slotcast_wire::slot::slot_of;
 
-use crate::server::dispatch::Dispatch;
 use crate::server::dispatch::step::{Obstacle, Step};
+use crate::server::dispatch::turn::Turn;
 use crate::server::push::mirrored::{want_all_mirrors, want_mirror};
 
 /// Whether it is a stream command that names an invalidation log.
@@ -38,26 +38,23 @@ pub(super) fn pin_behind(pinned: &mut PinnedLog) {
     }
 }
 
-impl Dispatch<'_> {
-    /// Asks for the mirrors that a session command of the standalone port needs; what it has to wait for.
-    pub(super) fn want_logs(&self, entry: &Entry, args: Args<'_>) -> Option<Step> {
-        if matches!(entry.name, "invalidations|subscribe" | "invalidations|status") {
-            // These report each shard by itself, so one that is down must not hold them up.
-            want_all_mirrors(self.server);
-        }
-        let slots = &self.view.as_ref().filter(|_| reads_log(entry))?.topology.slots;
-        let names = args.iter().filter(|word| word.starts_with(LOG_PREFIX));
-        let mut shards = names.filter_map(|name| slots.owner(slot_of(name)));
-        let missing = shards.find(|shard| {
-            want_mirror(self.server, *shard) && self.server.context.log(*shard, true).is_none()
-        });
-        missing.map(|shard| Step::Retry(Obstacle::Mirror(shard)))
+/// Asks for the mirrors that a session command of the standalone port needs. Returns a step if the command has to wait for one.
+pub(super) fn want_logs(turn: &Turn<'_>, entry: &Entry, args: Args<'_>) -> Option<Step> {
+    if matches!(entry.name, "invalidations|subscribe" | "invalidations|status") {
+        // These report each shard by itself, so one that is down must not hold them up.
+        want_all_mirrors(turn.server);
     }
+    let slots = &turn.view.as_ref().filter(|_| reads_log(entry))?.topology.slots;
+    let names = args.iter().filter(|word| word.starts_with(LOG_PREFIX));
+    let mut shards = names.filter_map(|name| slots.owner(slot_of(name)));
+    let missing = shards
+        .find(|shard| want_mirror(turn.server, *shard) && turn.server.context.log(*shard, true).is_none());
+    missing.map(|shard| Step::Retry(Obstacle::Mirror(shard)))
+}
 
-    /// The log of a replica here, before a transaction reads its keys: another thread may apply entries meanwhile.
-    pub(super) fn pin_log(&self, shard: GroupId) -> Option<Box<PinnedLog>> {
-        let ring = self.server.context.rings.ring(shard)?;
-        let extent = ring.extent();
-        Some(Box::new(PinnedLog { shard, before: Some((extent.lineage, extent.head)), ring: Ok(ring) }))
-    }
+/// The log of a replica here, before a transaction reads its keys: another thread may apply entries meanwhile.
+pub(super) fn pin_log(turn: &Turn<'_>, shard: GroupId) -> Option<Box<PinnedLog>> {
+    let ring = turn.server.context.rings.ring(shard)?;
+    let extent = ring.extent();
+    Some(Box::new(PinnedLog { shard, before: Some((extent.lineage, extent.head)), ring: Ok(ring) }))
 }

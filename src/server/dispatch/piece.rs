@@ -1,20 +1,16 @@
 //! Handing a [`Piece`] to its shard, and finding its requests again in the connection's input.
 
-use slotcast_command::spec::Command;
 use slotcast_session::Session;
 use slotcast_shard::Shard;
 use slotcast_shard::asker::{Asker, PieceReply};
 use slotcast_shard::log::mailbox::ReturnAddress;
-use slotcast_shard::log::parts::PART_BYTES;
 use slotcast_shard::log::piece::{Piece, PieceStep};
-use slotcast_shard::log::proposal::put_request;
 use slotcast_shard::script::renewal::ReadsBetween;
 use slotcast_wire::args::{Args, OwnedArgs};
 use slotcast_wire::request::{Limits, Parsed, Request, RequestParser};
 use tokio::sync::oneshot;
 
 use crate::server::asker;
-use crate::server::dispatch::Dispatch;
 
 /// The request at the start of `input`, which was parsed before, and its bytes.
 pub fn first_request(input: &[u8]) -> (OwnedArgs, usize) {
@@ -67,33 +63,4 @@ pub fn propose_as(
         None => piece.reply.send(PieceReply::NotLeader),
     }
     receiver
-}
-
-/// A script that its shard doesn't know, but another one of this node does.
-///
-/// SCRIPT LOAD reaches the shards that a node leads just then, and leaderships move. So before EVALSHA goes into a shard's log (as it
-/// does until all nodes know version 5), the text does, if it is known here at all.
-impl Dispatch<'_> {
-    /// Brings the text that an EVALSHA means to its shard, ahead of the request.
-    pub(crate) fn lend_script(&mut self, shard: &Shard, command: &Command, args: Args<'_>) {
-        let find = |shard: &Shard| shard.keyspace.scripts.find(args.at(1), false);
-        if command.name != "evalsha" || find(shard).is_some() {
-            return;
-        }
-        // A pipeline may mean the same text many times before the log has brought it once.
-        let lent = (shard.id, args.at(1).into());
-        if self.lent.contains(&lent) {
-            return;
-        }
-        // One that has to go in parts would come too late.
-        let known = self.shards.values().find_map(|other| find(other));
-        let Some((_, text)) = known.filter(|(_, text)| text.len() < PART_BYTES / 2) else { return };
-        let request: OwnedArgs = [&b"SCRIPT"[..], b"LOAD", &text].into_iter().collect();
-        let mut units = Vec::new();
-        put_request(request.encoded(), &mut units);
-        if let Some(proposer) = shard.proposer() {
-            proposer.submit_upkeep(units);
-            self.lent.push(lent);
-        }
-    }
 }

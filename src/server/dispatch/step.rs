@@ -10,6 +10,7 @@ use slotcast_session::verdict::Verdict;
 use slotcast_shard::Shard;
 use slotcast_shard::fills::backlog::BatchId;
 use slotcast_shard::script::job::{Answer, Job};
+use slotcast_wire::redirect::Redirect;
 use tokio::sync::oneshot;
 
 use crate::server::admin::backup::Backup;
@@ -18,7 +19,7 @@ use crate::server::memory::budget::Charge;
 use crate::server::wait::counting::Counting;
 use crate::server::wait::place::Place;
 
-/// See the module's documentation.
+/// The outcome of dispatching a request, which tells its connection what to do next.
 pub enum Step {
     /// Its reply is written.
     Done,
@@ -89,12 +90,23 @@ pub enum Position {
     Further,
 }
 
-/// Why a request is not admitted.
+/// Why a request is not routed or not admitted.
 pub enum Refusal {
     /// Not yet.
     Passing(Obstacle),
     /// This is its reply.
     Lasting(CommandError),
+}
+
+impl Refusal {
+    /// No node is known to lead the request's slot.
+    pub const PARK: Refusal = Refusal::Passing(Obstacle::Leader);
+}
+
+impl From<Redirect> for Refusal {
+    fn from(redirect: Redirect) -> Self {
+        Refusal::Lasting(CommandError(redirect.to_string().into()))
+    }
 }
 
 impl From<CommandError> for Refusal {

@@ -29,7 +29,7 @@ use slotcast_wire::slot::slot_of;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::server::Server;
-use crate::server::dispatch::expiry::is_overdue;
+use crate::server::dispatch::execution::expiry::is_overdue;
 use crate::server::forwarded::fills::{self, Clearance};
 use crate::server::forwarded::limits::{MAX_ANSWER, MAX_JOINED, patience};
 use crate::server::forwarded::queues;

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use slotcast_command::error::CommandError;
 use slotcast_event_loop::class::Class;
 use slotcast_event_loop::{spawn, spawn_joined};
-use slotcast_keyspace::parking::{TakenLock, is_contended};
+use slotcast_keyspace::parking::TakenLock;
 use slotcast_raft::space::budget::Admission;
 use slotcast_session::users::login::Login;
 use slotcast_shard::Shard;
@@ -25,21 +25,18 @@ use slotcast_shard::log::request::{may_allocate, parse_logged};
 use slotcast_shard::log::selection::Sorted;
 use slotcast_shard::script::job::Job;
 use slotcast_shard::script::renewal::ReadsBetween;
-use slotcast_shard::unit::Resolved;
 use slotcast_wire::request::Request;
 use smallvec::SmallVec;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::server::Server;
-use crate::server::dispatch::Dispatch;
-use crate::server::dispatch::disk_room::may_amplify;
-use crate::server::dispatch::remote::on_behalf;
+use crate::server::dispatch::admission::disk::may_amplify;
+use crate::server::dispatch::remote::{Remote, on_behalf};
 use crate::server::dispatch::scripts::Scripted;
 use crate::server::dispatch::step::{Obstacle, Position, Refusal};
 use crate::server::forwarded::limits::patience;
 use crate::server::memory::budget::Charge;
-use crate::server::memory::room::amplifies;
 use crate::server::script::attendant::{Attendant, failed};
 
 /// How far a batch has come.
@@ -168,7 +165,9 @@ fn submit(server: &Arc<Server>, shard: &Arc<Shard>, message: &[u8], measures: bo
     let is_limited = server.limits_memory(&server.context.config.live());
     if is_limited {
         // That has keys evicted, if they must be.
-        on_behalf(server, Login::begin(&server.context.users), |dispatch| _ = dispatch.room(shard));
+        on_behalf(server, Login::begin(&server.context.users), |remote| {
+            remote.admission.wake_eviction(remote.turn, shard)
+        });
     }
     let each = |errand| {
         let Errand::Write(mut write @ Write { tag, proto, .. }) = errand else {
@@ -278,7 +277,7 @@ pub(super) fn examine<'w>(
         }
         false => Login::vouched_for(users, write.user).ok_or(Refusal::Lasting(UNKNOWN_USER))?,
     };
-    on_behalf(server, login, |dispatch| {
+    on_behalf(server, login, |remote| {
         let (mut steps, mut units, mut scripts) =
             (Vec::new(), Units::of(write.units), write.scripts.iter().peekable());
         let mut admitted = 0;
@@ -288,17 +287,17 @@ pub(super) fn examine<'w>(
                     let databases =
                         script.databases.iter().flat_map(|databases| &databases.requests).copied();
                     let requests = databases.chain(std::iter::repeat(0)).zip(script.requests.iter().copied());
-                    check(dispatch, shard, &Vec::from_iter(requests), write)
-                        .and_then(|()| job(dispatch, shard, script))
+                    check(remote, shard, &Vec::from_iter(requests), write)
+                        .and_then(|()| job(remote, shard, script))
                 }
                 None => match units.next_whole() {
                     Some((_, (_, at), Ok(Unit::Request(request)))) => {
-                        check(dispatch, shard, &[(at.database, request)], write)
+                        check(remote, shard, &[(at.database, request)], write)
                     }
                     Some((_, (_, at), Ok(Unit::Transaction { requests, .. }))) => {
                         Sorted::of(at, &[], &requests)
                             .map_err(|_| Refusal::Lasting(UNREADABLE))
-                            .and_then(|sorted| check(dispatch, shard, &sorted.requests, write))
+                            .and_then(|sorted| check(remote, shard, &sorted.requests, write))
                     }
                     _ => Err(Refusal::Lasting(UNREADABLE)),
                 }
@@ -311,7 +310,7 @@ pub(super) fn examine<'w>(
             }
             admitted = write.units.len() - units.rest().len();
         }
-        *charge = dispatch.charge();
+        *charge = remote.admission.take_charge(remote.turn);
         Ok((steps, &write.units[..admitted]))
     })
 }
@@ -323,7 +322,7 @@ const UNREADABLE: CommandError =
 /// Admits requests that execute as one, each in its database. Of those whose sender has a replica, only scripts' reservations,
 /// allocations and the disk are left to ask.
 fn check(
-    dispatch: &mut Dispatch<'_>,
+    remote: &mut Remote<'_>,
     shard: &Arc<Shard>,
     requests: &[(u32, &[u8])],
     write: &Write<'_>,
@@ -337,23 +336,15 @@ fn check(
     let parsed = Vec::from_iter(requests.iter().copied().filter_map(parse));
     let requests =
         Vec::from_iter(parsed.iter().map(|(command, request, encoded)| (*command, request.args(encoded))));
+    let Remote { turn, session, admission, .. } = remote;
     // An element that is put back has had its room, and may not fail.
     if write.may_fail && write.tag.kept.is_some() {
-        return dispatch.admit_among(shard, &requests, Some(&databases), Position::Further);
+        return admission.admit(turn, session, shard, &requests, Some(&databases), Position::Further);
     }
-    dispatch.wait_for_reservations(shard, &requests)?;
-    if is_contended() && requests.iter().any(|(command, _)| command.may_allocate() || amplifies(command)) {
-        dispatch.probe_requests(shard, &requests, Some(&databases))?;
-    }
-    let grows =
-        |&(command, args): &Resolved<'_>| dispatch.may_grow(shard, command, args) && command.may_change(args);
-    if write.may_fail && requests.iter().any(grows) {
-        dispatch.admit_to_disk(shard, &requests)?;
-    }
-    dispatch.admit_allocations(shard, &requests, Some(&databases))
+    admission.admit_forwarded(turn, session, shard, &requests, &databases, write.may_fail)
 }
 
-fn job(dispatch: &mut Dispatch<'_>, shard: &Shard, script: &Script<'_>) -> Result<PieceStep, Refusal> {
+fn job(remote: &mut Remote<'_>, shard: &Shard, script: &Script<'_>) -> Result<PieceStep, Refusal> {
     let mut parsed = Vec::with_capacity(script.requests.len());
     for encoded in &script.requests {
         let mut request = Request::default();
@@ -366,10 +357,13 @@ fn job(dispatch: &mut Dispatch<'_>, shard: &Shard, script: &Script<'_>) -> Resul
     let requests =
         Vec::from_iter(parsed.iter().map(|(command, request, encoded)| (*command, request.args(encoded))));
     let scripted = Scripted { requests: &requests, watched: script.watched.as_deref(), slot: script.slot };
-    let memory = dispatch.memory_for(shard, scripted).map_err(|_| Refusal::Passing(Obstacle::Room))?;
+    let Remote { turn, session, admission, scripts } = remote;
+    let memory = admission
+        .script_memory(turn, session, shard, &requests)
+        .map_err(|_| Refusal::Passing(Obstacle::Room))?;
     Ok(PieceStep::Script(Box::new(Job {
         databases: script.databases.clone(),
-        ..dispatch.job(scripted, memory)
+        ..scripts.job(turn, session, scripted, memory)
     })))
 }
 

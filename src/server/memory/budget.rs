@@ -8,7 +8,7 @@
 //! While any replica of a node imports, the node's import limit stands in for its `maxmemory`. So a shard whose import ends first
 //! is not emptied for the others' excess, and the end of the last import acts as a lowered limit does.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 
@@ -23,7 +23,6 @@ use slotcast_raft::space::budget::DiskBudget;
 use slotcast_shard::Shard;
 use slotcast_topology::migrations::State;
 use slotcast_topology::view::View;
-use smallvec::SmallVec;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -33,7 +32,7 @@ use crate::server::memory::pressure::Pressure;
 
 /// An operator raises `maxmemory` on one node after the other, and their reports take a moment. For so long after CONFIG SET, a
 /// write waits for another node's limit instead of being refused for it. Long enough for two reports in a row to be lost.
-pub(super) const REPORTS_FOLLOW: Millis = 1500;
+pub const REPORTS_FOLLOW: Millis = 1500;
 
 /// Eviction begins this part of the limit below it, and goes as far again: writes find room while it is under way.
 const MARGIN_PART: u64 = 256;
@@ -171,29 +170,6 @@ impl Charged {
     fn items(&self, hash: u64) -> &AtomicU64 {
         &self.items[hash as usize % ITEM_COUNTERS]
     }
-}
-
-/// What has been admitted to one write batch of a cluster.
-#[derive(Default)]
-pub struct Intake {
-    /// The room that each of its shards had.
-    pub rooms: SmallVec<[(GroupId, u64); 3]>,
-    /// The bytes of its requests.
-    pub bytes: u64,
-    /// What they may take beyond those.
-    pub growth: u64,
-    /// The keys that will take it, and how much each. A run's requests bound them.
-    pub grown: BTreeMap<Box<[u8]>, u64>,
-    /// The part of `bytes` that may end up in a value which a later request copies.
-    pub values: u64,
-    /// Of its requests that allocate; on a single node too.
-    pub charge: Option<Charge>,
-    /// It has other writes, which may remove a key that a later request would then create.
-    pub may_remove: bool,
-    /// The hashes of the keys that those may give another value of any type. A run's requests bound them.
-    pub replaced: BTreeSet<u64>,
-    /// They may do so to any key.
-    pub replaces_any: bool,
 }
 
 /// Memory that admitted writes may take beyond their own bytes. It counts as taken until this is dropped.

@@ -15,29 +15,23 @@ use slotcast_keyspace::Keyspace;
 use slotcast_lua::sources::Sha;
 use slotcast_session::users::login::Login;
 use slotcast_shard::Shard;
-use slotcast_shard::asker::PieceReply;
-use slotcast_shard::log::parts::PART_BYTES;
-use slotcast_shard::log::piece::PieceStep;
-use slotcast_shard::script::aside::{Aside, Attempt, Proposed, Wanted};
-use slotcast_shard::script::claim::Claim;
-use slotcast_shard::script::job::Job;
-use slotcast_shard::script::running::Running;
-use slotcast_wire::reply::Reply;
-use tokio::sync::{SemaphorePermit, oneshot};
-use tokio::time::{Instant, timeout};
-
-use slotcast_shard::asker::Asker;
+use slotcast_shard::asker::{Asker, PieceReply};
 use slotcast_shard::forwarding::outcome::Told;
 use slotcast_shard::forwarding::tag::Tag;
 use slotcast_shard::log::mailbox::ReturnAddress;
-use slotcast_shard::log::piece::{Piece, outcome_timeout};
+use slotcast_shard::log::parts::PART_BYTES;
+use slotcast_shard::log::piece::{Piece, PieceStep, outcome_timeout};
 use slotcast_shard::log::proposal::{put_answer, put_tag};
-use slotcast_shard::script::job::Answer;
-use slotcast_wire::reply::Proto;
+use slotcast_shard::script::aside::{Aside, Attempt, Proposed, Wanted};
+use slotcast_shard::script::claim::Claim;
+use slotcast_shard::script::job::{Answer, Job};
+use slotcast_shard::script::running::Running;
+use slotcast_wire::reply::{Proto, Reply};
+use tokio::sync::{SemaphorePermit, oneshot};
+use tokio::time::{Instant, timeout};
 
 use crate::server::Server;
 use crate::server::dispatch::remote::on_behalf;
-use crate::server::dispatch::scripts::Scripted;
 use crate::server::script::long::Entered;
 use crate::server::script::texts::fetch;
 use crate::server::wait::pending::{Replies, UNCERTAIN};
@@ -299,9 +293,11 @@ impl Attendant {
             }
             self.server.room_changed().await;
             let (home, login) = (aside.home()?, Login::begin(&self.server.context.users));
-            let scripted = Scripted { requests: &aside.job.resolved(), watched: None, slot: aside.job.slot };
-            if let Ok(memory) = on_behalf(&self.server, login, |dispatch| dispatch.memory_for(home, scripted))
-            {
+            let requests = aside.job.resolved();
+            let admitted = on_behalf(&self.server, login, |remote| {
+                remote.admission.script_memory(remote.turn, remote.session, home, &requests)
+            });
+            if let Ok(memory) = admitted {
                 return Some(memory);
             }
         }

@@ -45,7 +45,7 @@ impl Connection {
     ) -> Result<Vec<(Arc<Shard>, Vec<(u16, u16)>)>, Deferred> {
         let found = self.dispatching(|dispatch| {
             let mut ranges = BTreeMap::<GroupId, Vec<_>>::new();
-            for range in dispatch.view.iter().flat_map(|view| view.topology.slots.ranges()) {
+            for range in dispatch.turn.view.iter().flat_map(|view| view.topology.slots.ranges()) {
                 ranges
                     .entry(range.shard)
                     .or_default()

@@ -5,141 +5,23 @@
 //! Whoever is asked just now awaits the outcome first, whatever else happens: an element that its client doesn't take any
 //! more is put back.
 
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 use std::task::Poll;
 
-use slotcast_base::version;
-use slotcast_command::blocking::awaited::{Awaited, longest_wait, with_last_ids};
-use slotcast_command::error::CommandError;
-use slotcast_command::spec::{Command, Run};
-use slotcast_keyspace::Keyspace;
-use slotcast_keyspace::effect::Nobody;
-use slotcast_keyspace::locked::{Locked, Needs};
 use slotcast_session::shared::clients::Unblocked;
 use slotcast_shard::Shard;
 use slotcast_shard::asker::PieceReply;
 use slotcast_shard::blocking::waiters::Waiter;
-use slotcast_shard::unit::Resolved;
-use slotcast_wire::args::Args;
-use slotcast_wire::reply::{Proto, Reply};
+use slotcast_wire::reply::Reply;
 use slotcast_wire::slot::slot_of;
 use tokio::time::{Instant, sleep_until, timeout};
 
-use crate::server::asker;
 use crate::server::connection::Connection;
-use crate::server::dispatch::Dispatch;
-use crate::server::dispatch::step::{Obstacle, Step, Task};
+use crate::server::dispatch::routing::leases::is_fresh;
 use crate::server::wait::frames::is_null;
 use crate::server::wait::pending::{Deferred, UNCERTAIN};
 use crate::server::wait::place::{End, Place};
 use crate::server::wait::put_back::put_back;
-
-impl<'a> Dispatch<'a> {
-    /// Takes a place in the queues of a request's keys; none: it is one that doesn't wait.
-    pub(crate) fn queue_up(
-        &mut self,
-        shard: &'a Arc<Shard>,
-        command: &'static Command,
-        args: Args<'_>,
-        needs: &Needs,
-    ) -> Option<Step> {
-        // With `$` among its ids it is not understood yet.
-        if self.is_standalone() && !matches!(Awaited::by(command, args), Ok(None)) {
-            if let Some(stand_in) = self.stand_in_for(shard, command) {
-                return Some(match self.ticket(stand_in, (command, args), needs) {
-                    Ok(place) => Step::Wait(Task::Queue(Box::new(place?))),
-                    Err(error) => self.error(&error),
-                });
-            }
-            if let Err(step) = self.current(shard) {
-                return Some(step);
-            }
-        }
-        let fixed = with_last_ids(command, args, &shard.lock(needs, shard.stamp.now()));
-        if self.is_revoked(shard) {
-            return Some(Step::Retry(Obstacle::Lease(shard.clone())));
-        }
-        let args = fixed.as_ref().map_or(args, |fixed| fixed.as_args());
-        let place = match Awaited::by(command, args) {
-            Ok(None) => return None,
-            Ok(Some(awaited)) => self
-                .place(shard, (command, args), awaited, needs)
-                .and_then(|place| shard.join(&place.waiter).map(|()| place)),
-            Err(error) => Err(error),
-        };
-        Some(match place {
-            Ok(place) => Step::Wait(Task::Queue(Box::new(place))),
-            Err(error) => self.error(&error),
-        })
-    }
-
-    /// The stand-in, if a request has to wait at its shard's leader: there is no replica here, or it competes with other nodes' clients.
-    fn stand_in_for(&self, shard: &Arc<Shard>, command: &Command) -> Option<Arc<Shard>> {
-        if shard.outbound.is_relayed {
-            return Some(shard.clone());
-        }
-        let view = self.view.as_ref()?;
-        let competes = command.is_write()
-            && view.topology.version >= version::SHARED_WAIT_QUEUES
-            && !view.serves(shard.id);
-        let stand_ins = self.server.stand_ins.load();
-        Some(stand_ins.get(&shard.id).filter(|_| competes)?.database(shard.keyspace.number).clone())
-    }
-
-    fn ticket(
-        &mut self,
-        stand_in: Arc<Shard>,
-        (command, args): Resolved<'_>,
-        needs: &Needs,
-    ) -> Result<Option<Place>, CommandError> {
-        // Only to check its words. The leader says what its `$` stand for.
-        let fixed = with_last_ids(command, args, &stand_in.lock(needs, 0));
-        let Some(awaited) = Awaited::by(command, fixed.as_ref().map_or(args, |fixed| fixed.as_args()))?
-        else {
-            return Ok(None);
-        };
-        let mut place = self.place(&stand_in, (command, args), awaited, needs)?;
-        place.take_ticket(stand_in, place.request());
-        Ok(Some(place))
-    }
-
-    /// One that has yet to join.
-    fn place(
-        &mut self,
-        shard: &Arc<Shard>,
-        (command, args): Resolved<'_>,
-        awaited: Awaited,
-        needs: &Needs,
-    ) -> Result<Place, CommandError> {
-        check((command, args), needs)?;
-        let timeout = longest_wait(args)?;
-        let (waiter, asks) = Waiter::new((command, args), awaited, asker(self.session), self.session.proto);
-        Ok(Place {
-            shard: shard.clone(),
-            waiter,
-            asks,
-            ticket: None,
-            answer: None,
-            timeout,
-            has_waited: false,
-            must_look: false,
-            end: None,
-        })
-    }
-}
-
-/// Whether there is anything wrong with a request's words: found by executing it where there are no keys.
-fn check((command, args): Resolved<'_>, needs: &Needs) -> Result<(), CommandError> {
-    static EMPTY: LazyLock<Keyspace> = LazyLock::new(Keyspace::new);
-    let (mut locked, mut nowhere) = (Locked::new(&EMPTY, needs, 0, 0, &Nobody), Vec::new());
-    let reply = &mut Reply::new(&mut nowhere, Proto::Resp2);
-    match command.run {
-        Run::Read(run) => run(&locked, args, reply),
-        // Where there are no keys there is no group; its words are parsed already.
-        Run::Write(run) if command.group != "stream" => run(&mut locked, args, reply),
-        _ => Ok(()),
-    }
-}
 
 /// Looks whether there is something for a waiter, once its slots are free. A new topology makes all waiters look at once.
 async fn look_again(shard: &Shard, waiter: &Arc<Waiter>, must_look: &mut bool) {
@@ -281,7 +163,7 @@ impl Connection {
         !self.session.port.standalone
             && self.session.reads_replicas()
             && !waiter.request().0.is_write()
-            && self.dispatching(|dispatch| dispatch.is_fresh(shard))
+            && self.dispatching(|dispatch| is_fresh(&dispatch.turn, dispatch.client.session, shard))
     }
 
     /// Whether that replica may yet catch up, and is read for a limited time if it does not.

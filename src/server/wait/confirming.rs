@@ -14,7 +14,7 @@ use slotcast_wire::slot::slot_of;
 use tokio::time::{Instant, timeout_at};
 
 use crate::server::connection::Connection;
-use crate::server::dispatch::standalone::{FRESH, can_follow};
+use crate::server::dispatch::routing::standalone::{FRESH, can_follow};
 use crate::server::script::spared::Spared;
 use crate::server::wait::confirmed::AsOf;
 

@@ -1,90 +1,30 @@
 //! `appendonly yes`: no reply leaves before the writes that it may tell of are in the file, or with `appendfsync always` on the disk.
 //!
 //! That holds for reads too, or a client could see a value that a crash takes back. Only while the disk fails do reads go ahead.
-//! A read of named keys depends on their last writes, a command about the node on none, and anything else on all.
+//! The [dispatcher](crate::server::dispatch::admission::journal) notes which writes each reply depends on.
 
 use std::future::poll_fn;
 use std::pin::pin;
 use std::task::{Context as TaskContext, Poll, ready};
 use std::time::Duration;
 
-use slotcast_command::error::CommandError;
-use slotcast_command::needs::named_keys;
-use slotcast_command::spec::{Command, Flags};
 use slotcast_keyspace::journal::queue::{HUNG_SECONDS, Stage};
-use slotcast_session::entry::Entry;
 use slotcast_session::verdict::Copies;
-use slotcast_wire::args::Args;
 use slotcast_wire::reply::Reply;
 use tokio::task::yield_now;
 use tokio::time::sleep;
 
 use crate::server::awaited_stage;
 use crate::server::connection::Connection;
-use crate::server::dispatch::Dispatch;
-use crate::server::dispatch::step::{Obstacle, Refusal};
 use crate::server::wait::pending::{Awaited, Pending};
 
 /// Between two looks whether a journal that was just turned on has its first base.
 const LOOK: Duration = Duration::from_millis(20);
 
-/// Commands whose replies show no key, with their subcommands. EXEC's requests count one by one.
-#[rustfmt::skip] // by subject
-const SHOW_NO_KEYS: &[&str] = &[
-    "ping", "multi", "exec", "discard", "watch", "unwatch",
-    "hello", "auth", "select", "client", "echo", "reset", "quit", "command",
-    "info", "config", "acl", "time", "role", "slowlog", "latency", "module", "lastsave", "bgsave", "bgrewriteaof", "waitaof",
-    "publish", "spublish", "pubsub", "subscribe", "psubscribe", "ssubscribe", "unsubscribe", "punsubscribe", "sunsubscribe",
-];
-
-fn shows_no_keys(entry: &Entry) -> bool {
-    entry.session.is_some() && entry.name.split('|').next().is_some_and(|name| SHOW_NO_KEYS.contains(&name))
-}
-
 impl Pending {
     /// Whether the wait may end with a reply that tells of writes. After an obstacle the request is dispatched again.
     pub(crate) fn may_show_writes(&self) -> bool {
         !matches!(self.awaited, Awaited::Obstacle(_)) && self.entry.name != "waitaof"
-    }
-}
-
-impl Dispatch<'_> {
-    /// Notes which writes the reply to a request may show. To be called after it has executed.
-    pub(crate) fn note_dependency(&mut self, entry: &Entry, args: Args<'_>) {
-        let journal = &self.server.journal;
-        let journaled = &mut self.session.journaled;
-        if journaled.is_writing || shows_no_keys(entry) {
-            return;
-        }
-        let end = journal.appended();
-        // A stamp names the newest write of any key, and a version counts the other writes of its slot.
-        let shows_more = entry.session.is_some() || self.session.stamped || entry.name == "version";
-        if shows_more || journal.is_ready((self.journal_stage, end), true) {
-            journaled.seen = end;
-            return;
-        }
-        let last =
-            named_keys(entry.command, args).and_then(|keys| keys.map(|key| journal.last_write_of(key)).max());
-        journaled.seen = journaled.seen.max(last.unwrap_or(end));
-    }
-
-    /// Refuses a write that the disk would not take, and holds one back while the disk is behind.
-    #[inline]
-    pub(crate) fn admit_to_journal(&mut self, command: &Command) -> Result<(), Refusal> {
-        // SCRIPT LOAD changes nothing that is kept.
-        let is_kept = || command.flags.has(Flags::WRITE) || command.runs_scripts() && command.is_write();
-        if !self.server.journal.is_on() || !is_kept() {
-            return Ok(());
-        }
-        if let Some(why) = self.server.journal.failure() {
-            return Err(CommandError(format!("MISCONF Errors writing to the AOF file: {why}").into()).into());
-        }
-        if self.server.journal.is_congested(self.journal_stage, self.session.journaled.has_waited) {
-            self.session.journaled.depend_on_all(&self.server.journal);
-            return Err(Refusal::Passing(Obstacle::Journal));
-        }
-        self.session.journaled.is_writing = true;
-        Ok(())
     }
 }
 

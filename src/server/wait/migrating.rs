@@ -28,7 +28,8 @@ use tokio::time::timeout;
 
 use crate::server::connection::Connection;
 use crate::server::dispatch::Dispatch;
-use crate::server::dispatch::step::{Obstacle, Step, Task};
+use crate::server::dispatch::scripts::busy::wait_for_script;
+use crate::server::dispatch::step::{Obstacle, Refusal, Step, Task};
 use crate::server::wait::pending::Deferred;
 
 /// How often a key is sent that changes each time.
@@ -60,25 +61,25 @@ struct Parcel {
     value: Packed,
 }
 
-impl Dispatch<'_> {
-    fn pack(&mut self, key: &[u8]) -> Result<Option<Parcel>, Step> {
-        let slot = slot_of(key);
-        let shard = self.shard_of(slot, false)?;
-        self.probe_slot(shard, slot)?;
-        let now = self.time_of(shard);
-        let locked = shard.lock(&Needs::Slot(slot), now);
-        self.wait_for_script(shard, &Needs::Slot(slot)).map_err(|refusal| self.refused(refusal))?;
-        // The other server is likely to have the same limit.
-        let most = LARGE_BYTES.min(self.server.context.config.live().proto_max_bulk_len / 4);
-        Ok(locked.live(key).map(|record| Parcel {
-            watched: Watched { database: self.session.database, key: key.into(), stamp: locked.stamp(key) },
-            ttl: record.expires_at().map_or(0, |at| at.saturating_sub(now).max(1)),
-            value: match Content::from(record.value()).size() > most {
-                true => Packed::Large(Arc::new(record.copy_under(key))),
-                false => Packed::Payload(dump(record.value())),
-            },
-        }))
-    }
+/// Reads a key for its way to the other server; `None` if there is no such key.
+fn read_parcel(dispatch: &mut Dispatch<'_>, key: &[u8]) -> Result<Option<Parcel>, Refusal> {
+    let slot = slot_of(key);
+    let shard = dispatch.readable_shard(slot)?;
+    let turn = &dispatch.turn;
+    let database = dispatch.client.session.database;
+    let now = turn.time_of(shard);
+    let locked = shard.lock(&Needs::Slot(slot), now);
+    wait_for_script(turn, shard, &Needs::Slot(slot))?;
+    // The other server is likely to have the same limit.
+    let most = LARGE_BYTES.min(turn.server.context.config.live().proto_max_bulk_len / 4);
+    Ok(locked.live(key).map(|record| Parcel {
+        watched: Watched { database, key: key.into(), stamp: locked.stamp(key) },
+        ttl: record.expires_at().map_or(0, |at| at.saturating_sub(now).max(1)),
+        value: match Content::from(record.value()).size() > most {
+            true => Packed::Large(Arc::new(record.copy_under(key))),
+            false => Packed::Payload(dump(record.value())),
+        },
+    }))
 }
 
 impl Connection {
@@ -161,8 +162,8 @@ impl Connection {
         loop {
             let mark = self.output.len();
             let packed = self.dispatching(|dispatch| {
-                let packed = dispatch.pack(key);
-                if dispatch.reads_are_current() { packed } else { Err(Step::PARK) }
+                let packed = read_parcel(dispatch, key).map_err(|refusal| dispatch.client.refuse(refusal));
+                if dispatch.router().leases().are_valid() { packed } else { Err(Step::PARK) }
             });
             match packed {
                 Ok(parcel) => return Ok(parcel),

@@ -11,6 +11,7 @@ mod fills;
 pub(crate) mod frames;
 mod journaled;
 mod migrating;
+mod pause;
 pub(crate) mod pending;
 pub(crate) mod place;
 mod put_back;

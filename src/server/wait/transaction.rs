@@ -21,9 +21,9 @@ use tokio::time::Instant;
 use crate::server::connection::Connection;
 use crate::server::dispatch::logs::{reads_logs, reads_only_versions};
 use crate::server::dispatch::piece::propose;
-use crate::server::dispatch::standalone::{FRESH, NO_REPLICA};
+use crate::server::dispatch::queued::sweeping;
+use crate::server::dispatch::routing::standalone::{FRESH, NO_REPLICA};
 use crate::server::dispatch::step::Plan;
-use crate::server::dispatch::transaction::sweeping;
 use crate::server::push::mirrored::await_log;
 use crate::server::wait::afar::uncertain;
 use crate::server::wait::pending::{Deferred, Replies};
@@ -95,7 +95,7 @@ impl Connection {
         }
         let times = times.unwrap_or_else(|| (took.unwrap_or_default() + begun.elapsed()).into());
         *took = Some(times.total);
-        self.dispatching(|dispatch| dispatch.put_together(queued, (&bytes, ends.as_deref()), &times));
+        self.dispatching(|dispatch| dispatch.put_together(queued, &bytes, ends.as_deref(), &times));
         Deferred::Answered
     }
 

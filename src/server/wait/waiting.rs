@@ -31,7 +31,7 @@ use crate::server::asker;
 use crate::server::connection::Connection;
 use crate::server::dispatch::afar::Afar;
 use crate::server::dispatch::piece::{first_request, propose, propose_as, with_first_request};
-use crate::server::dispatch::stale_maps::led_lately;
+use crate::server::dispatch::routing::stale_maps::led_lately;
 use crate::server::dispatch::step::{Obstacle, Task};
 use crate::server::push::mirrored::await_log;
 use crate::server::recorder::{Ended, Recorder};

@@ -3,14 +3,15 @@
 use slotcast_command::error::CommandError;
 use slotcast_command::table;
 use slotcast_raft::space::budget::{Admission, DiskBudget};
+use slotcast_session::Session;
 use slotcast_shard::Shard;
 use slotcast_shard::unit::Resolved;
 use tokio::time::Instant;
 
 use crate::server::Server;
-use crate::server::dispatch::Dispatch;
+use crate::server::dispatch::admission::intake::{Intake, amplifies};
 use crate::server::dispatch::step::{Obstacle, Refusal};
-use crate::server::memory::room::amplifies;
+use crate::server::dispatch::turn::Turn;
 
 /// It begins as the error at `maxmemory` does, because a client can do the same about both.
 const OUT_OF_DISK: CommandError = CommandError::text(
@@ -37,23 +38,27 @@ impl Server {
     }
 }
 
-impl Dispatch<'_> {
-    /// Admits requests that execute as one, and may add data.
-    #[inline]
-    pub(crate) fn admit_to_disk(&self, shard: &Shard, requests: &[Resolved<'_>]) -> Result<(), Refusal> {
-        if self.server.limited_disk().is_none() {
-            return Ok(());
-        }
-        let mut bytes = 0_u64;
-        // A queued request is counted at EXEC.
-        for &(command, args) in requests.iter().filter(|_| !self.session.transaction.is_open()) {
-            let stored = if amplifies(command) { self.amplified(shard, (command, args)) } else { 0 };
-            bytes = bytes.saturating_add(stored.max(args.iter().map(<[u8]>::len).sum::<usize>() as u64));
-        }
-        match self.server.take_disk_room(shard, bytes) {
-            Admission::Granted => Ok(()),
-            Admission::Deferred => Err(Refusal::Passing(Obstacle::Room)),
-            Admission::Refused => Err(Refusal::Lasting(OUT_OF_DISK)),
-        }
+/// Admits requests that execute as one, and may add data.
+#[inline]
+pub fn admit_to_disk(
+    turn: &Turn<'_>,
+    session: &Session,
+    intake: &Intake,
+    shard: &Shard,
+    requests: &[Resolved<'_>],
+) -> Result<(), Refusal> {
+    if turn.server.limited_disk().is_none() {
+        return Ok(());
+    }
+    let mut bytes = 0_u64;
+    // A queued request is counted at EXEC.
+    for &(command, args) in requests.iter().filter(|_| !session.transaction.is_open()) {
+        let stored = if amplifies(command) { intake.amplified(turn, shard, command, args) } else { 0 };
+        bytes = bytes.saturating_add(stored.max(args.iter().map(<[u8]>::len).sum::<usize>() as u64));
+    }
+    match turn.server.take_disk_room(shard, bytes) {
+        Admission::Granted => Ok(()),
+        Admission::Deferred => Err(Refusal::Passing(Obstacle::Room)),
+        Admission::Refused => Err(Refusal::Lasting(OUT_OF_DISK)),
     }
 }

@@ -1,22 +1,15 @@
-//! Requests for slots that are on their way from one shard to another.
-//!
-//! Ownership is the shards' own affair, and their logs know of it first; the topology follows within milliseconds. In between
-//! a request is parked, or a client would be sent to and fro. So it sees one MOVED, to a node that serves the slot.
+//! Changes of the topology that clients ask for. Each is proposed to the metadata group, and answered once it holds on this node.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
-use slotcast_base::id::GroupId;
 use slotcast_command::error::CommandError;
 use slotcast_session::shared::proposed::{Proposed, Takeover};
 use slotcast_session::state::dry_run::DryRun;
-use slotcast_shard::Shard;
 use slotcast_topology::arrangement::Wish;
 use slotcast_topology::change::Change;
 use slotcast_topology::health::placement::sizes;
 use slotcast_topology::migrations::{State, Wanted, each};
-use slotcast_topology::view::View;
 use slotcast_topology::{PortKind, Topology};
 use slotcast_wire::reply::Reply;
 use tokio::sync::oneshot;
@@ -25,40 +18,11 @@ use tokio::time::timeout;
 use crate::server::Server;
 use crate::server::admin::{merging, skipping};
 use crate::server::connection::Connection;
-use crate::server::dispatch::Dispatch;
 
 /// A change of the topology reaches all nodes within milliseconds of its commit, or another one came first.
 const ARRIVAL: Duration = Duration::from_secs(1);
 /// A plain client's user will try again at once what needs one shard. So the reply waits for a merge, but well within clients' timeouts.
 const MERGE: Duration = Duration::from_secs(3);
-
-/// Whether a copy of the shard that the topology names has the keys of a slot. It may lag behind.
-pub fn has_come(view: &View, shard: &Shard, slot: u16) -> bool {
-    shard.ownership.serves(slot) && has_all(view, shard)
-}
-
-/// Whether a copy of a shard has all slots that the shard has taken so far.
-pub fn has_all(view: &View, shard: &Shard) -> bool {
-    shard.ownership.has_come_to(view.topology.migrations.taken_by(shard.id))
-}
-
-/// Whether this node leads a shard that has just got a slot, which the topology doesn't say here yet.
-pub fn is_coming(view: &View, shards: &BTreeMap<GroupId, Arc<Shard>>, slot: u16) -> bool {
-    let Some(migration) = view.topology.migrations.of(slot) else { return false };
-    view.serves(migration.to) && shards.get(&migration.to).is_some_and(|taker| taker.ownership.has_got(slot))
-}
-
-impl Dispatch<'_> {
-    /// Whether a copy of a shard here has the keys of a slot.
-    pub(crate) fn has_come(&self, shard: &Shard, slot: u16) -> bool {
-        self.view.as_ref().is_none_or(|view| has_come(view, shard, slot))
-    }
-
-    /// Whether a slot that this node's topology gives to another has just come here.
-    pub(crate) fn is_coming(&self, slot: u16) -> bool {
-        self.view.as_ref().is_some_and(|view| is_coming(view, self.shards, slot))
-    }
-}
 
 impl Connection {
     /// Changes the topology, and answers when the change holds here.

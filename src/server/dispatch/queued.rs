@@ -1,0 +1,146 @@
+//! What can be told from a transaction's queued requests, and how they are written into a shard's log.
+
+use std::sync::Arc;
+
+use slotcast_command::error::CommandError;
+use slotcast_command::keys::scan::walked;
+use slotcast_command::spec::Run;
+use slotcast_session::Session;
+use slotcast_session::commands::connection::selected;
+use slotcast_session::context::Context;
+use slotcast_session::entry::Entry;
+use slotcast_session::state::transaction::Queued;
+use slotcast_session::table::entry_of;
+use slotcast_shard::Shard;
+use slotcast_shard::log::proposal::{put_permit, put_selection, put_transaction};
+use slotcast_shard::log::selection::{Selection, watch_marker};
+use slotcast_shard::unit::Resolved;
+use slotcast_wire::args::OwnedArgs;
+use slotcast_wire::request::BESIDE;
+
+use crate::server::dispatch::scripts::Scripted;
+use crate::server::dispatch::turn::Turn;
+
+/// A transaction that has been routed and admitted.
+pub struct Routed<'r> {
+    pub shard: &'r Arc<Shard>,
+    pub queued: &'r Queued,
+    /// The data requests, with the watched keys.
+    pub scripted: Scripted<'r>,
+    /// The database of each data request, unless all are about the selected one.
+    pub selections: Option<Vec<u32>>,
+}
+
+impl Routed<'_> {
+    /// Encodes the transaction as units of its shard's log.
+    pub fn into_units(self, turn: &Turn<'_>, session: &Session) -> Result<Vec<u8>, CommandError> {
+        let Routed { shard, queued, scripted, selections } = self;
+        let Scripted { requests, watched, .. } = scripted;
+        let permit = requests.iter().find_map(|(command, _)| session.permit(command));
+        let watched = watched.unwrap_or_default();
+        let mut units = Vec::new();
+        let requests: Vec<&[u8]> = on_keys(queued).map(|(_, args)| args.encoded()).collect();
+        let longest = turn.server.context.config.live().proto_max_bulk_len as usize + BESIDE;
+        let keys = watched.iter().map(|(key, _)| *key);
+        if requests.iter().copied().chain(keys).map(<[u8]>::len).sum::<usize>() > longest {
+            return Err(CommandError::TRANSACTION_TOO_LONG);
+        }
+        let Some(selections) = selections else {
+            put_selection(shard.selection(), &mut units);
+            put_permit(permit.as_deref().unwrap_or_default(), &mut units);
+            put_transaction(watched.iter().copied(), requests.into_iter(), &mut units);
+            return Ok(units);
+        };
+        let marker =
+            |database| Selection { database, count: turn.server.context.config.startup.databases }.marker();
+        let watched = queued
+            .watched
+            .iter()
+            .flat_map(|watched| [marker(watched.database), watch_marker(&watched.key, watched.stamp)]);
+        let watched = Vec::from_iter(watched);
+        let markers = Vec::from_iter(selections.into_iter().map(marker));
+        let marked = markers.iter().zip(requests).flat_map(|(marker, request)| [&marker[..], request]);
+        let all: Vec<&[u8]> = watched.iter().map(Vec::as_slice).chain(marked).collect();
+        put_transaction(std::iter::empty(), all.into_iter(), &mut units);
+        Ok(units)
+    }
+}
+
+/// Marks the queued requests that the user may no longer send: rights may have changed since they were queued.
+pub fn check_rights_again(context: &Context, session: &Session, queued: &mut Queued) {
+    let denied = entries(queued).zip(&queued.requests).enumerate().filter_map(|(at, (entry, args))| {
+        let denied = session.admit_queued(context, entry, args.as_args()).err()?;
+        Some((at, denied.later_error()))
+    });
+    queued.denied = denied.collect();
+}
+
+/// The database of each data request of a transaction, where that may be about other databases than the selected one: SELECT
+/// counts for those behind it.
+pub fn selected_databases(turn: &Turn<'_>, session: &Session, queued: &Queued) -> Option<Vec<u32>> {
+    let elsewhere = |database: u32| database != session.database;
+    let reaches = |entry: &Entry| entry.name == "select" || matches!(entry.command.run, Run::Across(..));
+    let is_needed =
+        queued.watched.iter().any(|watched| elsewhere(watched.database)) || entries(queued).any(reaches);
+    if turn.view.is_some() && turn.undivided().is_none() || !is_needed {
+        return None;
+    }
+    let mut database = session.database;
+    let mut placed = Vec::new();
+    let requests = entries(queued).zip(&queued.requests).enumerate();
+    for (_, (entry, args)) in requests.filter(|(at, _)| !queued.denied.contains_key(at)) {
+        let args = args.as_args();
+        if entry.session.is_none() {
+            placed.push(database);
+        } else if entry.name == "select" {
+            database = selected(session.port, &turn.server.context, args).unwrap_or(database);
+        }
+    }
+    Some(placed)
+}
+
+/// Whether a transaction for one shard also walks the keys of other shards that this node leads. It then runs as a script does.
+pub fn walks_beyond(turn: &Turn<'_>, session: &Session, shard: &Shard, requests: &[Resolved<'_>]) -> bool {
+    let Some(view) = turn.view.as_ref().filter(|_| !turn.is_standalone() && !session.port.replica) else {
+        return false;
+    };
+    let walks = |(command, args): &Resolved<'_>| {
+        command.keys.is_empty()
+            && !command.is_write()
+            && walked(command, *args, view.topology.version).is_some()
+    };
+    requests.iter().any(walks)
+        && turn.runs_scripts_once()
+        && view.serves(shard.id)
+        && turn.shards.keys().any(|other| *other != shard.id && view.serves(*other))
+}
+
+/// Whether CLIENT CACHING YES is among the requests. The data requests are executed before the session's, so it holds
+/// for all of them: what is remembered needlessly is told needlessly, and no more.
+pub fn opts_in(queued: &Queued) -> bool {
+    let mut requests = entries(queued).zip(&queued.requests);
+    requests.any(|(entry, args)| {
+        entry.name == "client|caching" && args.as_args().at(2).eq_ignore_ascii_case(b"yes")
+    })
+}
+
+/// The requests that are for a shard.
+pub fn on_keys(queued: &Queued) -> impl Iterator<Item = (&'static Entry, &OwnedArgs)> {
+    let requests = entries(queued).zip(&queued.requests).enumerate();
+    let requests =
+        requests.filter(|(at, (entry, _))| entry.session.is_none() && !queued.denied.contains_key(at));
+    requests.map(|(_, request)| request)
+}
+
+/// The requests of a batch that are writes to all keys (FLUSHALL): the log of one shard takes the transaction, the others
+/// that this node leads are to follow it.
+pub fn sweeping(queued: &Queued) -> impl Iterator<Item = &[u8]> {
+    let sweeps =
+        on_keys(queued).filter(|(entry, _)| entry.command.is_write() && entry.command.keys.is_empty());
+    sweeps.map(|(_, args)| args.encoded())
+}
+
+/// The rows of a batch's requests: they were found when the requests were queued, and rows don't change.
+pub(crate) fn entries(queued: &Queued) -> impl Iterator<Item = &'static Entry> {
+    queued.requests.iter().filter_map(|args| entry_of(args.as_args()).ok())
+}
