@@ -6,6 +6,9 @@ from pages import concepts, deploy, memory, move_from_redis, operate
 # What a page assumes to be running before its first block.
 SETUP = {"docs/memory.md": memory.SETUP, "docs/move-from-redis.md": move_from_redis.SETUP, "docs/operate.md": operate.SETUP}
 
+# Of these pages only one section is run. Their other sections build packages or need root: see tests/packages.
+ONLY_SECTION = {"docs/reference/install.md": "Without a cluster"}
+
 # Every run prints these lines with their reasons.
 NOT_RUN = {
     "docs/deploy.md": deploy.NOT_RUN,
@@ -80,7 +83,13 @@ REGIONS = [
 ]
 
 BACKUP = [
+    Check("BACKUP=", "there is a user to save", "redis-cli -p 7001 acl setuser shop on '>secret' '~cart:*' +@all"),
     Check("slotcast backup 127.0.0.1", "there is a file per node", prints("ls $BACKUP/monday/*.rdb | wc -l", "3")),
+    Check("slotcast backup 127.0.0.1", "the files are whole", "slotcast backup --check $BACKUP/monday"),
+    Check("slotcast backup 127.0.0.1", "keys and the user are lost", "redis-cli -p 7101 flushall\nredis-cli -p 7001 acl deluser shop"),
+    Check("slotcast backup 127.0.0.1", "three shards are restored", "slotcast restore $BACKUP/monday 127.0.0.1:7001"),
+    Check("slotcast backup 127.0.0.1", "the key is restored", has_key("-p 7001")),
+    Check("slotcast backup 127.0.0.1", "the user is restored", "redis-cli -p 7001 acl users | grep -x shop"),
     Check("--cluster backup", "there is a file per node", prints("ls $BACKUP/*.rdb | wc -l", "3")),
     Check("redis/appendonlydir", "the logged key is imported", has_key("-p 7001", "from-log", "3")),
     Check("tar czf", "the cluster takes a later write", prints("redis-cli -c -p 7001 set hello later", "OK")),
@@ -108,6 +117,10 @@ CHECKS = {
             prints("redis-cli -p 6379 config get maxmemory | tail -1", str(1 << 30)),
         ),
         Check("config set", "the limit changes", printed(f"^{2 << 30}$")),
+    ],
+    "docs/reference/install.md": [
+        Check("slotcast &", "the single node takes the write", printed("^OK$")),
+        Check("slotcast &", "it saves its keys in ./data", "wait $!\ntest -s data/dump.rdb"),
     ],
     "docs/reference/sentinel.md": [Check("get-master-addr-by-name", "the master takes the write", printed("^OK$"))],
     "docs/reference/upgrade.md": [Check("restart", "the version is shown", printed("^cluster_version:[0-9]"))],

@@ -3,12 +3,9 @@
 
 MACHINES=$HOME/machines
 
-# A machine that is visited for the first time has the package installed, and nothing running.
+# A machine that is visited for the first time has the program, but no configuration and nothing running.
 log_in() {
-    if [ ! -d "$MACHINES/$1" ]; then
-        mkdir -p "$MACHINES/$1"/{etc,var/lib}/slotcast
-        cp "$MACHINES/packaged.conf" "$MACHINES/$1/etc/slotcast/slotcast.conf"
-    fi
+    mkdir -p "$MACHINES/$1"/{etc,var/lib}/slotcast
     ln -sfn "$1" "$MACHINES/current"
 }
 

@@ -62,7 +62,6 @@ class Sandbox:
             (folder / name).chmod(0o755)
         shutil.copy(ROOT / "cluster.conf", folder)
         (folder / "machines/slotcast").symlink_to(binary)
-        (folder / "machines/packaged.conf").write_text(self.rewrite((ROOT / "deploy/linux/slotcast.conf").read_text()))
         # Nothing else is inherited: a page must set every variable that it uses, and REDISCLI_AUTH or a proxy would interfere.
         environment = {"PATH": f"{folder}/bin:{os.environ['PATH']}", "HOME": str(folder), "TMPDIR": f"{folder}/tmp"}
         self.shell = subprocess.Popen(

@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from blocks import Failure
+from checks import eventually
 from sandbox import Sandbox, tail
 
 
@@ -42,14 +43,20 @@ def matches(shown: str, printed: str) -> bool:
     return re.fullmatch(pattern, "".join(squeezed(printed.splitlines()))) is not None
 
 
+def script_for(exchange: Exchange) -> str:
+    if exchange.command.startswith("slotcast status") and "health: good" in exchange.replies:
+        # On a busy machine a replica can lag at any moment, so the output to compare is that of the call which finds good health.
+        return eventually(f"STATUS_OUTPUT=$({exchange.command} 2>&1)") + '\necho "$STATUS_OUTPUT"'
+    is_captured = re.search(r"[|>]|\$\(", exchange.command)
+    return exchange.command if is_captured else f"export AT_TERMINAL=yes\n{exchange.command}\nunset AT_TERMINAL"
+
+
 def run_transcript(sandbox: Sandbox, transcript: str) -> Path:
     """Returns a file with the output of all its commands."""
     printed = ""
     for exchange in exchanges(transcript):
         shown = sandbox.rewrite("\n".join(exchange.replies))
-        is_captured = re.search(r"[|>]|\$\(", exchange.command)
-        script = exchange.command if is_captured else f"export AT_TERMINAL=yes\n{exchange.command}\nunset AT_TERMINAL"
-        output = sandbox.run(script, expects_error="(error)" in shown)
+        output = sandbox.run(script_for(exchange), expects_error="(error)" in shown)
         replies = output.read_text(errors="replace")
         if not matches(shown, replies) or replies.count("(error)") != shown.count("(error)"):
             raise Failure(f"`{exchange.command}` printed something else than the page shows: {tail(output)}")

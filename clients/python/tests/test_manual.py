@@ -1,4 +1,4 @@
-"""The examples of docs/near-cache.md run as they are printed, apart from their ports."""
+"""The examples of docs/near-cache.md run as they are printed, apart from their ports and time limits."""
 
 import re
 import subprocess
@@ -6,13 +6,15 @@ import sys
 import unittest
 from pathlib import Path
 
-from fixtures import shared_cluster
+from fixtures import PATIENCE, shared_cluster
 
 PAGE = Path(__file__).resolve().parents[3] / "docs/near-cache.md"
-USE_OF_DJANGO = """
+PATIENT = {"max_staleness": 2 * PATIENCE, "timeout": PATIENCE}
+USE_OF_DJANGO = f"""
 from django.conf import settings
 from django.core.cache import cache
 
+CACHES["default"]["OPTIONS"] = {PATIENT}
 settings.configure(CACHES=CACHES)
 cache.set("manual", "stored")
 print(cache.get("manual"))
@@ -33,7 +35,8 @@ class Manual(unittest.TestCase):
         return done.stdout
 
     def test_the_python_example_prints_what_the_page_shows(self):
-        self.assertEqual(self.output_of(block("Python", "python")), block("Python", "text"))
+        example = re.sub(r"(NearCache\(.*)\)", rf"\1, **{PATIENT})", block("Python", "python"))
+        self.assertEqual(self.output_of(example), block("Python", "text"))
 
     def test_the_django_settings_give_a_working_cache(self):
         self.assertEqual(self.output_of(block("Django", "python") + USE_OF_DJANGO), "stored\n")

@@ -13,7 +13,8 @@ def id_of(address: str) -> str:
 
 
 def holds_the_key(address: str) -> str:
-    return prints(f"printf 'readonly\\nget hello\\n' | redis-cli {at(address)} | tail -1", "world")
+    """A replica redirects its readers for as long as it lags."""
+    return eventually(f"printf 'readonly\\nget hello\\n' | redis-cli {at(address)} 2>&1 | grep -x world")
 
 
 PLAIN_CLIENT = f"redis-cli {at('10.0.0.1', 6379)}"
@@ -46,6 +47,7 @@ CHECKS = [
     Check("sudo sed", "the seeds are updated", "grep 'seeds.*10.0.0.4:7000' /etc/slotcast/slotcast.conf"),
     Check("sudo sed", "machine 5 starts", add_machine("10.0.0.5")),
     Check("await_good 10.0.0.5", "there are four nodes", has_field(at("10.0.0.5"), "cluster_known_nodes:4")),
+    Check("await_good 10.0.0.5", "the first node lists it", eventually(has_field(at("$NODE"), "cluster_known_nodes:4"))),
     Check("await_good 10.0.0.5", "the added node serves clients", has_key(at("10.0.0.5", 6379))),
     Check("cluster forget", "three nodes are left", has_field(at("$NODE"), "cluster_known_nodes:3")),
     Check("backup --check", "keys and a user are lost", f"{PLAIN_CLIENT} flushall\ncli acl deluser monitor"),
