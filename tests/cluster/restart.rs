@@ -151,7 +151,7 @@ fn append_set(wal: &Wal, key: Key, (term, index): (u64, u64)) {
     wal.append([record, Record::new(Kind::Committed, key, term, index)], Box::new(drop));
 }
 
-/// It measures time, so scripts/test runs it alone.
+/// It measures time, so `scripts/test --all` runs it alone.
 /// With a million entries, and the times that are meant for them, after `cargo build --release`:
 /// `RESTART_FIGURES=1 SLOTCAST_BINARY=target/release/slotcast cargo test --profile ci --test cluster long_logs -- --nocapture`
 #[test]

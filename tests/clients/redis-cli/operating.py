@@ -1,5 +1,5 @@
 """usage: operating.py    (CLI=valkey-cli: that instead of redis-cli)
-What docs/reference/operate.md does to a cluster, on one of its own: by redis-cli, by CLUSTER commands and by scripts/cluster. Each test
+What docs/operate.md and its reference do to a cluster, on one of its own: by redis-cli, by CLUSTER commands and by scripts/cluster. Each test
 begins where the one before has ended, and after each all keys must be there. One line a test (TAP), exits 1 if one failed."""
 
 import functools

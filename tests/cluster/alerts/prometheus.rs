@@ -58,7 +58,7 @@ pub fn evaluate(nodes: &[Scrapes], alert: Option<&str>, folder: &Path) -> Result
     )
     .unwrap();
     let done = Command::new("promtool").args(["test", "rules"]).arg(file).output();
-    let done = done.expect("promtool on the PATH; scripts/test puts it into target/tools");
+    let done = done.expect("promtool on the PATH; scripts/test --all puts it into target/tools");
     if done.status.success() {
         Ok(())
     } else {
