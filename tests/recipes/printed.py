@@ -28,8 +28,7 @@ class Recipe:
 
     def code_for(self, cluster):
         """The code with the edits that the page asks of a reader: addresses, the CA's path, and the production lines."""
-        # Django's retries last for seconds, which a failover on a busy machine can exceed. Retries at a dead node fail however many they are.
-        code = re.sub(r"(Retry\(ConstantBackoff\(0\.5\), )[1-9]\)", r"\g<1>60)", self.code)
+        code = self.code
         if cluster.password:
             code = PRODUCTION_LINES.sub(lambda lines: re.sub(r"(?m)^\s*(#|//) ", "", lines[1]), code)
         addresses = {}
