@@ -46,7 +46,7 @@ use slotcast_base::time::Clock;
 use slotcast_config::Config;
 use slotcast_event_loop::blocking_pool::reserve_threads;
 use slotcast_event_loop::class::Class;
-use slotcast_event_loop::{EventLoop, Options, spawn};
+use slotcast_event_loop::{EventLoop, Options, spawn, spawn_boxed};
 use slotcast_lua::STACK;
 use slotcast_net::tls::certificates::Certificates;
 use slotcast_raft::workers::Workers;
@@ -175,12 +175,12 @@ impl Node {
         check_health(&server, cluster.as_ref())?;
         let rings = server.context.rings.clone();
         spawn(Class::Client, async move { rings.wake_many().await });
-        tokio::spawn(housekeeping::keep(server.clone()));
-        tokio::spawn(server.console.keep());
-        tokio::spawn(saving::save_when_asked(server.clone()));
+        spawn_boxed(housekeeping::keep(server.clone()));
+        spawn_boxed(server.console.keep());
+        spawn_boxed(saving::save_when_asked(server.clone()));
         if cluster.is_none() {
             server.context.saves.cover(saved);
-            tokio::spawn(single::save_when_due(server.clone()));
+            spawn_boxed(single::save_when_due(server.clone()));
             journal::upkeep::start(&server);
         }
         log::flush();
@@ -192,7 +192,7 @@ impl Node {
             spawn(Class::Client, unix::accept(listener, server.clone()));
         }
         for listener in scraped {
-            tokio::spawn(scraping::answer(listener, server.clone()));
+            spawn_boxed(scraping::answer(listener, server.clone()));
         }
         info!(port = config.startup.port, tls_port = config.startup.tls_port, "ready to accept connections");
         tell_ready(&config.startup);
@@ -283,7 +283,7 @@ fn start_event_loop(config: &Arc<Config>) -> Result<EventLoop, String> {
 
 /// Starts the background checks that health reads.
 fn check_health(server: &Arc<Server>, cluster: Option<&ClusterTask>) -> Result<(), String> {
-    tokio::spawn(health::progress::watch(server.clone(), cluster.and_then(|cluster| cluster.wal.clone())));
+    spawn_boxed(health::progress::watch(server.clone(), cluster.and_then(|cluster| cluster.wal.clone())));
     health::files::start(server, cluster.map(|cluster| cluster.inspector.clone()))
 }
 
@@ -291,9 +291,9 @@ fn check_health(server: &Arc<Server>, cluster: Option<&ClusterTask>) -> Result<(
 fn keep_memory(server: &Arc<Server>, cluster: Option<&ClusterTask>) -> Result<(), String> {
     let (bus, behind) = (cluster.map(|cluster| cluster.bus.clone()), Arc::new(Notify::new()));
     let workers = cluster.map(|cluster| cluster.workers.clone()).unwrap_or_default();
-    tokio::spawn(reclaimer::reclaim(server.clone(), bus.clone(), workers, behind.clone()));
+    spawn_boxed(reclaimer::reclaim(server.clone(), bus.clone(), workers, behind.clone()));
     match bus {
-        Some(bus) => drop(tokio::spawn(hot_keys::share(server.clone(), bus))),
+        Some(bus) => drop(spawn_boxed(hot_keys::share(server.clone(), bus))),
         None => (0..server.context.config.startup.threads())
             .for_each(|_| spawn(Class::Client, reclaimer::help_to_expire(server.clone(), behind.clone()))),
     }
@@ -314,7 +314,7 @@ fn load_certificates(config: &Config) -> Result<Option<Arc<Certificates>>, Strin
         })
     });
     let watched = loaded.clone();
-    tokio::spawn(async move {
+    spawn_boxed(async move {
         loop {
             tokio::time::sleep(CERTIFICATE_INTERVAL).await;
             let certificates = watched.clone();
@@ -335,11 +335,11 @@ fn attach(server: &Arc<Server>, hosted: &Hosted, cluster: &ClusterTask) {
     mirroring::serve(server, &cluster.bus);
     opinions::serve(server, &cluster.bus);
     spawn(Class::Control, absence::watch(server.clone(), cluster.bus.clone()).map(drop));
-    tokio::spawn(sentinel_master::keep(server.clone(), cluster.bus.clone(), cluster.inspector.clone()));
+    spawn_boxed(sentinel_master::keep(server.clone(), cluster.bus.clone(), cluster.inspector.clone()));
     spawn(Class::Client, mirroring::keep(server.clone(), cluster.bus.clone()));
-    tokio::spawn(outage_watch::watch(server.context.clone(), cluster.changed.clone(), cluster.disk.clone()));
+    spawn_boxed(outage_watch::watch(server.context.clone(), cluster.changed.clone(), cluster.disk.clone()));
     spawn(Class::Control, forwarding::send(server.clone(), hosted.clone(), cluster.bus.clone()));
-    tokio::spawn(follow_users(server.context.clone(), cluster.changed.clone(), cluster.caught_up.clone()));
+    spawn_boxed(follow_users(server.context.clone(), cluster.changed.clone(), cluster.caught_up.clone()));
 }
 
 /// Lets the users be those of the metadata group, for ever. Connections look whether theirs is concerned.

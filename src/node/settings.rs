@@ -9,6 +9,7 @@ mod users;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
+use slotcast_event_loop::spawn_boxed;
 use slotcast_net::bus::Bus;
 
 use crate::node::settings::peers::Peers;
@@ -19,11 +20,11 @@ pub fn start(server: &Arc<Server>, bus: &Bus) {
     let (Some(examiner), context) = (&server.examiner, &server.context) else { return };
     let peers = Peers::begin(context.clone(), bus.clone(), examiner.settings.clone());
     server.budget.is_provisional.store(true, Relaxed);
-    tokio::spawn(memory::reconcile(server.clone(), peers.clone()));
-    tokio::spawn(events::follow(server.clone()));
-    tokio::spawn(events::record(server.clone(), peers.clone()));
-    tokio::spawn(users::reconcile(context.clone(), peers.clone()));
-    tokio::spawn(secret::follow(
+    spawn_boxed(memory::reconcile(server.clone(), peers.clone()));
+    spawn_boxed(events::follow(server.clone()));
+    spawn_boxed(events::record(server.clone(), peers.clone()));
+    spawn_boxed(users::reconcile(context.clone(), peers.clone()));
+    spawn_boxed(secret::follow(
         context.clone(),
         peers,
         bus.secret().clone(),

@@ -2,6 +2,7 @@
 
 use slotcast_config::Config;
 use slotcast_config::shutdown::AtEnd;
+use slotcast_event_loop::spawn_boxed;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tracing::info;
 
@@ -17,7 +18,7 @@ impl Signals {
         let watch = |kind| signal(kind).map_err(|error| format!("cannot watch for signals: {error}"));
         // A terminal that is closed sends it; Redis goes on too.
         let mut hangup = watch(SignalKind::hangup())?;
-        tokio::spawn(async move {
+        spawn_boxed(async move {
             while hangup.recv().await.is_some() {
                 info!("SIGHUP: this node goes on");
             }

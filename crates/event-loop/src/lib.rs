@@ -17,6 +17,7 @@ mod watchdog;
 mod width;
 
 use std::io;
+use std::pin::Pin;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
@@ -99,7 +100,7 @@ impl EventLoop {
 pub fn spawn(class: Class, future: impl Future<Output = ()> + Send + 'static) {
     match INSTALLED.get() {
         Some(installed) => installed.task(class, future).detach(),
-        None => drop(tokio::spawn(future)),
+        None => drop(spawn_boxed(future)),
     }
 }
 
@@ -110,8 +111,17 @@ where
 {
     match INSTALLED.get() {
         Some(installed) => tokio::spawn(installed.task(class, future)),
-        None => tokio::spawn(future),
+        None => spawn_boxed(future),
     }
+}
+
+/// Starts a task on the caller's runtime, for work that is not started per request.
+///
+/// `tokio::spawn` compiles its task machinery four times for each type of future. Boxed futures share those copies, which
+/// shortens the build.
+pub fn spawn_boxed<T: Send + 'static>(future: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
+    let boxed: Pin<Box<dyn Future<Output = T> + Send>> = Box::pin(future);
+    tokio::spawn(boxed)
 }
 
 /// Has a future run as a task of a class, and waits for it. The task is queued at the first poll, and ends when the result is dropped.

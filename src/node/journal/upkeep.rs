@@ -8,6 +8,7 @@ use slotcast_base::shrinkage::Settling;
 use slotcast_base::time::Millis;
 use slotcast_base::timed_io::TimedIo;
 use slotcast_config::setting::Live;
+use slotcast_event_loop::spawn_boxed;
 use slotcast_keyspace::journal::queue::{HUNG_SECONDS, Sizes};
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
@@ -35,8 +36,8 @@ pub fn start(server: &Arc<Server>) {
             watching.context.rewrites.ask(watching.context.clock.now());
         }
     });
-    tokio::spawn(watch_lag(server.clone(), was_stopped.clone()));
-    tokio::spawn(keep(server.clone(), was_stopped));
+    spawn_boxed(watch_lag(server.clone(), was_stopped.clone()));
+    spawn_boxed(keep(server.clone(), was_stopped));
 }
 
 /// Keeps the journal's time. It is a task of its own, because [`keep`] waits for the disk.

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use futures::FutureExt;
 use parking_lot::Mutex;
 use slotcast_base::id::NodeId;
+use slotcast_event_loop::spawn_boxed;
 use slotcast_net::bus::Bus;
 use slotcast_net::bus::call::{Lane, Peer};
 use slotcast_topology::view::View;
@@ -120,6 +121,6 @@ pub fn tell(bus: &Bus, view: &View, node: NodeId, (lane, service): (Lane, u8), b
     {
         let answer = bus.submit(Peer { node: Some(node), addr: known.bus }, lane, service, body);
         // A call whose answer nobody waits for would not be sent.
-        tokio::spawn(tokio::time::timeout(SILENCE, answer));
+        spawn_boxed(tokio::time::timeout(SILENCE, answer));
     }
 }

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use futures::stream::{FuturesOrdered, StreamExt};
 use slotcast_base::codec::read_short;
 use slotcast_base::metrics::Metrics;
+use slotcast_event_loop::spawn_boxed;
 use slotcast_net::bus::Bus;
 use slotcast_net::bus::call::{Answered, Lane, Peer, PendingAnswer};
 use tokio::sync::mpsc;
@@ -82,7 +83,7 @@ impl Stream {
         let (sender, batches) = mpsc::channel(HANDOVER);
         let (waiting, bytes, floor, calls, sent, failing) = Default::default();
         let stream = Stream { bus, metrics, id: rand::random(), waiting, bytes, floor, calls, sent, failing };
-        tokio::spawn(stream.run(batches));
+        spawn_boxed(stream.run(batches));
         sender
     }
 

@@ -20,6 +20,7 @@ use hyper::http::uri::Authority;
 use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
+use slotcast_event_loop::spawn_boxed;
 use slotcast_net::tls::ClientAuth;
 use slotcast_session::context::Context;
 use slotcast_session::info::exposition::page;
@@ -69,7 +70,7 @@ pub async fn answer(listener: TcpListener, server: Arc<Server>) {
             }
         };
         let server = server.clone();
-        tokio::spawn(async move {
+        spawn_boxed(async move {
             let _turn = turn;
             let service = service_fn(|request: Request<Incoming>| {
                 let server = server.clone();

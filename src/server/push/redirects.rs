@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 use slotcast_base::codec::{put_short, put_short_bytes, read_short, read_short_bytes};
 use slotcast_base::id::NodeId;
 use slotcast_event_loop::class::Class;
-use slotcast_event_loop::spawn;
+use slotcast_event_loop::{spawn, spawn_boxed};
 use slotcast_net::bus::Bus;
 use slotcast_net::bus::call::{Lane, Peer};
 use slotcast_session::context::Context;
@@ -226,7 +226,7 @@ fn take(
     };
     let (outbox, mut decoder) = (publisher.outbox(id).filter(|_| is_meant)?, FrameDecoder::default());
     if callers.lock().insert((from, id), true).is_none() {
-        tokio::spawn(watch_caller(callers.clone(), (from, id), Arc::downgrade(&outbox)));
+        spawn_boxed(watch_caller(callers.clone(), (from, id), Arc::downgrade(&outbox)));
     }
     while let Ok((length, Some(Frame::Push(push)))) = decoder.decode(body) {
         body = &body[length..];

@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use slotcast_event_loop::class::Class;
-use slotcast_event_loop::spawn_joined;
 use slotcast_event_loop::stage::Stage;
+use slotcast_event_loop::{spawn_boxed, spawn_joined};
 use tokio::task::JoinHandle;
 
 tokio::task_local! {
@@ -40,6 +40,6 @@ pub fn spawn<F: Future<Output: Send> + Send + 'static>(future: F) -> JoinHandle<
     match CURRENT.try_with(Serial::clone) {
         // Boxed, or each wrapper would hold room for it once more.
         Ok(serial) => spawn_joined(serial.1, serial.run(Box::pin(future))),
-        Err(_) => tokio::spawn(future),
+        Err(_) => spawn_boxed(future),
     }
 }
