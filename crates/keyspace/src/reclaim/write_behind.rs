@@ -30,7 +30,11 @@ pub fn queue_number(key: &[u8]) -> Option<u16> {
 /// Whether a record is a queue.
 pub fn is_queue(record: &Record) -> bool {
     let Some(number) = queue_number(record.key()).filter(|_| !record.is_volatile()) else { return false };
-    let value = record.value();
+    has_fields_of_queue(&record.value(), number)
+}
+
+/// Whether a value is a hash whose fields belong in the queue with this number.
+pub fn has_fields_of_queue(value: &ValueRef<'_>, number: u16) -> bool {
     let Some(hash) = value.of::<Hash>() else { return false };
     let fits = hash.iter(0).take(SAMPLED_FIELDS).map(|(field, _)| slot_of(&field) % QUEUES == number);
     fits.map(|fits| if fits { 1 } else { -1 }).sum::<i32>() > 0

@@ -25,7 +25,7 @@ impl Complaints {
         let reason = match refusal {
             Refusal::Secret => 0,
             Refusal::Versions(_) => 1,
-            Refusal::NoNode => 2,
+            Refusal::NoNode | Refusal::Tls => 2,
             Refusal::Broken(_) => return None, // Networks break, and the other end's log may know more.
         };
         let (told, untold) = &mut self.0.lock()[reason];

@@ -38,6 +38,8 @@ const GREETING: usize = OLD_GREETING + 2 + NONCE;
 /// The first byte of the last message: whether a proof follows.
 const REFUSED: u8 = 0;
 const PROVEN: u8 = 1;
+/// How a TLS alert and a TLS handshake record begin.
+const TLS_RECORDS: [&[u8]; 2] = [b"\x15\x03", b"\x16\x03"];
 
 /// Versions of what nodes say to each other, from one to another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,6 +62,8 @@ impl Versions {
 pub enum Refusal {
     /// What the other end says is no greeting.
     NoNode,
+    /// The other end speaks TLS on a plain connection.
+    Tls,
     /// They speak no common version: the other's.
     Versions(Versions),
     /// They have different secrets.
@@ -72,6 +76,7 @@ impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Refusal::NoNode => f.write_str("what speaks there is no slotcast node"),
+            Refusal::Tls => f.write_str("it speaks TLS, but this node's bus does not: give all nodes the same tls-cluster"),
             Refusal::Versions(theirs) => write!(
                 f,
                 "it speaks bus version {}, this node {}: upgrade the older",
@@ -120,7 +125,7 @@ impl Credentials {
         let mine = Greeting { versions: SPOKEN, node: self.me, lane, nonce: nonce()? }.encode();
         write(halves, &mine).await?;
         let mut theirs = [0; GREETING];
-        halves.0.read_exact(&mut theirs).await?;
+        read_greeting(halves, &mut theirs).await?;
         let (greeting, version) = agree(&theirs)?;
         write(halves, self.secret.prove(&claim(Role::Dials, &mine, &theirs)).as_flattened()).await?;
         let mut answer = [0; 1 + PROOF];
@@ -135,7 +140,7 @@ impl Credentials {
     /// Speaks second, on a connection that somebody has made to this node. Reads a fixed number of bytes at most.
     pub async fn examine(&self, halves: &mut Halves) -> Result<Proven, Refusal> {
         let mut theirs = [0; GREETING];
-        halves.0.read_exact(&mut theirs[..OLD_GREETING]).await?;
+        read_greeting(halves, &mut theirs[..OLD_GREETING]).await?;
         let old = Greeting::decode(&theirs).ok_or(Refusal::NoNode)?;
         if old.versions.least > 1 {
             halves.0.read_exact(&mut theirs[OLD_GREETING..]).await?;
@@ -154,6 +159,17 @@ impl Credentials {
         write(halves, &[&[PROVEN][..], &proof].concat()).await?;
         Ok(Proven { node: greeting.node, lane: greeting.lane, version })
     }
+}
+
+/// Looks at the first bytes before it waits for the rest, because a TLS alert is shorter than a greeting.
+async fn read_greeting(halves: &mut Halves, greeting: &mut [u8]) -> Result<(), Refusal> {
+    let (start, rest) = greeting.split_at_mut(TLS_RECORDS[0].len());
+    halves.0.read_exact(start).await?;
+    if TLS_RECORDS.contains(&&*start) {
+        return Err(Refusal::Tls);
+    }
+    halves.0.read_exact(rest).await?;
+    Ok(())
 }
 
 async fn write(halves: &mut Halves, bytes: &[u8]) -> io::Result<()> {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use crate::cli::output::say;
-use crate::cli::{archive, users};
+use crate::cli::{archive, queues, users};
 use crate::import::checked::{Checked, libraries};
 
 /// Does it, and prints what the backup holds.
@@ -12,6 +12,7 @@ pub fn run(folder: &Path) -> Result<(), String> {
     let backup = archive::open(folder)?;
     let users = backup.users.as_deref().map(users::read).transpose()?.unwrap_or_default().len();
     let files = backup.check()?;
+    queues::warn_of(&files);
     let sum = |count: fn(&Checked) -> u64| files.iter().map(count).sum::<u64>();
     let (keys, libraries) = (sum(Checked::keys), libraries(&files).len());
     say(format_args!(

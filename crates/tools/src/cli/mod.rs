@@ -11,6 +11,7 @@ mod follow;
 pub mod help;
 mod outlook;
 mod output;
+mod queues;
 mod restore;
 mod scan;
 mod status;

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use crate::cli::output::say;
 use crate::cli::users::Wanted;
-use crate::cli::{archive, users};
+use crate::cli::{archive, queues, users};
 use crate::client::nodes::Nodes;
 use crate::client::target::Target;
 use crate::import;
@@ -21,6 +21,7 @@ pub fn run(
     let backup = archive::open(folder)?;
     let users = backup.users.as_deref().filter(|_| wanted != Wanted::None).map(users::read).transpose()?;
     let files = backup.check()?;
+    queues::warn_of(&files);
     let mut nodes = Nodes::ask(target)?;
     let sent = import::send(&files, &mut nodes, replace, is_strict)?;
     report("keys", sent.keys);

@@ -9,12 +9,15 @@ use redis_protocol::resp2::types::OwnedFrame;
 const MAX_BYTES: usize = 2 << 30;
 /// Arrays inside each other; more are an error. The decoder recurses, and would overflow its stack.
 const MAX_DEPTH: usize = 16;
+/// How the record begins with which a TLS port refuses plain text.
+const TLS_ALERT: &[u8] = b"\x15\x03";
 
 /// The reply that `bytes` begin with, and its length; `None`: more bytes are needed.
 pub fn first_reply(bytes: &[u8]) -> Result<Option<(OwnedFrame, usize)>, String> {
     match decode(&decodable(bytes)?) {
         Ok(None) if bytes.len() > MAX_BYTES => Err("a reply of more than 2 GB".into()),
         Ok(decoded) => Ok(decoded),
+        Err(_) if bytes.starts_with(TLS_ALERT) => Err("in TLS; begin the address with rediss://".into()),
         Err(_) => Err("something that is not the Redis protocol".into()),
     }
 }

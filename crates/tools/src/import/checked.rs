@@ -15,7 +15,9 @@ use slotcast_keyspace::effect::Nobody;
 use slotcast_keyspace::locked::{Locked, Needs};
 use slotcast_keyspace::rdb::content::Content;
 use slotcast_keyspace::rdb::file::{Item, Key, Reader};
+use slotcast_keyspace::rdb::unfit::Unfit;
 use slotcast_keyspace::reclaim::uses::Past;
+use slotcast_keyspace::reclaim::write_behind::{has_fields_of_queue, queue_number};
 use slotcast_keyspace::types::value::{Value, ValueRef};
 use slotcast_wire::slot::SLOTS;
 
@@ -60,6 +62,17 @@ impl<'a> Outgoing<'a> {
     fn is_expired(&self, now: Millis) -> bool {
         self.lasts_until().is_some_and(|end| end <= now)
     }
+
+    fn is_write_behind_queue(&self) -> bool {
+        let Some(number) = queue_number(self.name).filter(|_| self.deadline.is_none()) else { return false };
+        // The first part decides, because the last part of a large hash may have too few fields to judge by.
+        let mut is_queue = None;
+        let read = self.content.each(|part| {
+            is_queue.get_or_insert_with(|| has_fields_of_queue(part, number));
+            Ok::<_, Unfit>(())
+        });
+        read.is_ok() && is_queue == Some(true)
+    }
 }
 
 /// What a source holds.
@@ -75,6 +88,8 @@ pub struct Checked {
     pub is_before_format_6: bool,
     /// The texts of its libraries of functions.
     pub libraries: Vec<Vec<u8>>,
+    /// The database and the name of each write-behind queue. Empty for a source that has commands.
+    pub queues: Vec<(u64, Vec<u8>)>,
     /// `None`: the keys are read from the file again.
     replayed: Option<Arc<Keyspace>>,
     now: Millis,
@@ -102,7 +117,12 @@ impl Checked {
                 progress(position);
                 match item {
                     Item::Key(key) if Outgoing::of(&key, file).is_expired(now) => checked.expired += 1,
-                    Item::Key(key) => checked.count(key.database, 1),
+                    Item::Key(key) => {
+                        checked.count(key.database, 1);
+                        if Outgoing::of(&key, file).is_write_behind_queue() {
+                            checked.queues.push((key.database, key.name));
+                        }
+                    }
                     Item::Functions(text) => checked.libraries.push(text),
                 }
                 Ok(())
