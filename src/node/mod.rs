@@ -114,9 +114,15 @@ pub fn run(mut config: Config) -> Result<(), String> {
     result
 }
 
-/// What the start would refuse of users and commands. An `aclfile` that is not there may be on the node's machine.
+/// What the start would refuse of users and commands. A missing `aclfile` and unusable TLS files only get a warning,
+/// because the node's machine may have the right ones.
 pub fn check(config: &Config) -> Result<(), String> {
     renames::check(&config.startup.renames)?;
+    if config.startup.uses_tls()
+        && let Err(why) = Certificates::load(&config.live().tls, config.startup.tls_cluster)
+    {
+        eprintln!("slotcast: warning: a node would not start on this machine as this user: {why}");
+    }
     let file = &config.startup.aclfile;
     if file.is_empty() || std::path::Path::new(file).exists() {
         return configured(config, vocabulary()).map(drop);

@@ -20,6 +20,10 @@ def printed(pattern: str) -> str:
     return f'grep -qE -- "{pattern}" "$OUTPUT"'
 
 
+def not_printed(pattern: str) -> str:
+    return prints(f'grep -cE -- "{pattern}" "$OUTPUT" || true', "0")
+
+
 def has_key(node: str, key: str = "hello", value: str = "world") -> str:
     return prints(f"redis-cli -c {node} get {key}", value)
 

@@ -12,6 +12,7 @@ use slotcast_topology::health::report::{Difference, Position, Standing};
 use tokio::time::Instant;
 
 use crate::meta::identity::NodeIdentity;
+use crate::meta::message::Phase;
 use crate::meta::reservations::Reservations;
 use crate::meta::sizes::AskNodes;
 
@@ -39,7 +40,12 @@ impl Inspector {
         let mut troubles = self.copies(&topology);
         let is_former =
             |cluster: u64| topology.origin.as_ref().is_some_and(|origin| origin.clusters.contains(&cluster));
-        if let Some((cluster, addr)) = identity.caller().filter(|(cluster, _)| !is_former(cluster.0)) {
+        // An empty node joins the caller's cluster by itself, and health already says what it waits for.
+        let is_member = matches!(identity.hello().phase, Phase::Member(_));
+        if let Some((cluster, addr)) = identity.caller()
+            && is_member
+            && !is_former(cluster.0)
+        {
             troubles.push(format!(
                 "is called from {addr} by another cluster ({cluster}), which misses a node here. If this node belongs there, stop it \
                  and start it with an empty dir."

@@ -177,11 +177,11 @@ fn tell(before: &View, now: &View) {
         let led = now.topology.shards.keys().filter(|shard| before.master(**shard) == Some(*node));
         let led: Vec<String> = led.map(GroupId::to_string).collect();
         let led = if led.is_empty() { "nothing".into() } else { led.join(", ") };
-        tracing::warn!("node {} ({}:{}) does not answer; it led {led}", node.short(), known.host, known.port);
+        tracing::warn!("node {} ({}) does not answer; it led {led}", node.short(), known.client_address());
     }
     for node in before.unreachable.difference(&now.unreachable) {
         if let Some(known) = now.topology.nodes.get(node) {
-            tracing::info!("node {} ({}:{}) answers", node.short(), known.host, known.port);
+            tracing::info!("node {} ({}) answers", node.short(), known.client_address());
         }
     }
 }

@@ -221,6 +221,11 @@ impl Node {
         if self.port == 0 { self.tls_port } else { self.port }
     }
 
+    /// `HOST:PORT`, as logs and health findings name the node.
+    pub fn client_address(&self) -> String {
+        format!("{}:{}", self.host, self.client_port())
+    }
+
     /// The ports where it serves what it leads.
     pub fn ports(&self) -> Ports {
         Ports { plain: self.port, tls: self.tls_port }

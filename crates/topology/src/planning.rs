@@ -190,7 +190,7 @@ impl Topology {
     }
 
     fn name(&self, id: &NodeId) -> String {
-        self.nodes.get(id).map_or_else(|| id.short(), |node| format!("{}:{}", node.host, node.client_port()))
+        self.nodes.get(id).map_or_else(|| id.short(), |node| node.client_address())
     }
 
     fn names<'n>(&self, ids: impl IntoIterator<Item = &'n NodeId>) -> String {

@@ -177,7 +177,7 @@ impl AllNodes {
                     }
                     Err(error) => error.to_string(),
                 };
-            Err(format!("{}:{}: {why}", node.host, node.client_port()))
+            Err(format!("{}: {why}", node.client_address()))
         });
         join_all(asked).await.into_iter().collect()
     }

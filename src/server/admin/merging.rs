@@ -30,7 +30,7 @@ pub fn check(
         if topology.shards.values().all(|shard| shard.copies.contains_key(id)) {
             continue;
         }
-        let name = format!("{}:{}", node.host, node.client_port());
+        let name = node.client_address();
         let why = match report(id) {
             None => format!(
                 "{name} does not answer, so nobody knows whether the keys fit into it. Try again, or add FORCE"

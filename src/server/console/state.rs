@@ -64,7 +64,7 @@ fn address(context: &Context, view: Option<&View>, id: NodeId) -> String {
     let startup = &context.config.startup;
     let host = startup.own_host(&context.config.live().announce);
     match view.and_then(|view| view.topology.nodes.get(&id)) {
-        Some(node) => format!("{}:{}", node.host, node.client_port()),
+        Some(node) => node.client_address(),
         None if id != context.me => id.short(),
         None if startup.port == 0 => format!("{}:{}", host, startup.tls_port),
         None => format!("{}:{}", host, startup.port),

@@ -1,6 +1,6 @@
 """docs/operate.md, on the cluster of docs/deploy.md. Checks also cause its failures, and take the steps that it links to."""
 
-from checks import Check, eventually, has_field, has_key, printed, prints
+from checks import Check, eventually, has_field, has_key, not_printed, printed, prints
 from production import ADDRESSES, AWAIT_HEALTH, FORM_CLUSTER, TRUST, add_machine
 
 
@@ -43,6 +43,7 @@ CHECKS = [
     Check("*/slotcast.conf", "health is degraded", eventually(f"{STATUS} | grep 'exit code 1'")),
     Check("*/slotcast.conf", "machine 4 starts", add_machine("10.0.0.4")),
     Check("*/slotcast.conf", "it is among its seeds", "grep 'seeds.*10.0.0.4:7000' /etc/slotcast/slotcast.conf"),
+    Check("await_good 10.0.0.4", "a waiting replacement asks for no restart", not_printed("another cluster")),
     Check("await_good 10.0.0.4", "the new machine has the key", holds_the_key("10.0.0.4")),
     Check("sudo sed", "the seeds are updated", "grep 'seeds.*10.0.0.4:7000' /etc/slotcast/slotcast.conf"),
     Check("sudo sed", "machine 5 starts", add_machine("10.0.0.5")),

@@ -57,15 +57,13 @@ pub fn decide(me: &Hello, seeds: &[Seed]) -> Decision {
         return Decision::Join(members);
     }
     let is_me = |seed: &Seed| seed.answer.as_ref().is_ok_and(|hello| hello.id == me.id);
-    if !seeds.iter().any(is_me) {
-        return Decision::Wait(
-            "no seed belongs to a cluster yet, and this node is not one of the seeds".into(),
-        );
-    }
     let silent: Vec<String> = seeds
         .iter()
         .filter_map(|seed| seed.answer.as_ref().err().map(|why| format!("{} ({why})", seed.name)))
         .collect();
+    if !seeds.iter().any(is_me) {
+        return Decision::Wait(outside_the_seeds(me, &silent));
+    }
     if !silent.is_empty() {
         return Decision::Wait(format!(
             "a cluster forms when all seeds are present; missing: {}",
@@ -74,9 +72,9 @@ pub fn decide(me: &Hello, seeds: &[Seed]) -> Decision {
     }
     if let Some(other) = heard.iter().find(|hello| hello.node.region != me.node.region) {
         return Decision::Wait(format!(
-            "a cluster is formed by nodes of one region, which the others then join, and {}:{} has another cluster-region \
+            "a cluster is formed by nodes of one region, which the others then join, and {} has another cluster-region \
              than this one: name the nodes of one region only in cluster-seeds",
-            other.node.host, other.node.port
+            other.node.client_address()
         ));
     }
     let preparing = |seed: &&Seed| !seed.answer.as_ref().is_ok_and(|hello| hello.phase == Phase::Empty);
@@ -87,14 +85,24 @@ pub fn decide(me: &Hello, seeds: &[Seed]) -> Decision {
     }
 }
 
+/// Why a node waits that found neither a cluster nor itself. A silent seed may be either of them under a wrong address.
+fn outside_the_seeds(me: &Hello, silent: &[String]) -> String {
+    if silent.is_empty() {
+        return "no seed belongs to a cluster yet, and this node is not one of the seeds".into();
+    }
+    format!(
+        "these seeds do not answer at their bus ports: {}. Check cluster-seeds, where this node would be {} (bus port {})",
+        silent.join(", "),
+        me.node.client_address(),
+        me.node.bus.port()
+    )
+}
+
 /// A node that would take this one for one at home, since it knows of no regions.
 fn ignorance(me: &Hello, seeds: &[Seed]) -> Option<String> {
     let mut heard = seeds.iter().filter_map(|seed| seed.answer.as_ref().ok());
     let old = heard.find(|hello| !me.node.region.is_empty() && hello.node.version < version::REGIONS)?;
-    Some(format!(
-        "{}:{} does not know cluster-region yet: upgrade all nodes first",
-        old.node.host, old.node.port
-    ))
+    Some(format!("{} does not know cluster-region yet: upgrade all nodes first", old.node.client_address()))
 }
 
 /// Two nodes that pass for one.
@@ -202,11 +210,7 @@ pub fn admit(
     if let Some((other, known)) =
         others().find(|(other, known)| same_client(known, node) && find(**other) == Ok(known.bus))
     {
-        return Err(format!(
-            "node {other} has the same client address {}:{}",
-            known.host,
-            known.client_port()
-        ));
+        return Err(format!("node {other} has the same client address {}", known.client_address()));
     }
     place(topology, applicant, find, replace_after)
 }
@@ -343,6 +347,13 @@ mod tests {
             matches!(joined, Ok(Change::Join { .. })),
             "it takes the place of nobody elsewhere: {joined:?}"
         );
+    }
+
+    #[test]
+    fn a_node_that_is_no_seed_names_the_silent_seeds_and_its_own_address() {
+        let why = waits(4, &[None, EMPTY, None]);
+        assert!(why.contains("ports: h:7001 (no answer), h:7003 (no answer)."), "{why}");
+        assert!(why.contains("h:7004 (bus port 17004)"), "{why}");
     }
 
     #[test]

@@ -387,8 +387,8 @@ impl NodeIdentity {
             && hello(&self.bus, Peer::at(before.bus)).await.is_ok_and(|hello| is_twin(&hello))
         {
             let why = format!(
-                "a node with this one's id runs at {}:{}: each node needs a directory (dir) of its own",
-                before.host, before.port
+                "a node with this one's id runs at {}: each node needs a directory (dir) of its own",
+                before.client_address()
             );
             self.stand_still(&why).await;
         }

@@ -171,8 +171,8 @@ async fn prepare_others(identity: &NodeIdentity, plan: &Plan) -> Result<(), Stri
         let peer = Peer { node: Some(*id), addr: node.bus };
         match ask(&identity.bus, peer, &request, PREPARE_TIMEOUT).await {
             Ok(Answer::Prepared) => Ok(()),
-            Ok(other) => Err(format!("{}:{} does not take part: {other:?}", node.host, node.port)),
-            Err(why) => Err(format!("{}:{} {why}", node.host, node.port)),
+            Ok(other) => Err(format!("{} does not take part: {other:?}", node.client_address())),
+            Err(why) => Err(format!("{} {why}", node.client_address())),
         }
     };
     for prepared in join_all(others.map(prepare)).await {

@@ -63,10 +63,7 @@ async fn ask_all(identity: &NodeIdentity, topology: &Topology) -> Result<BTreeMa
 }
 
 fn sentence(topology: &Topology, shard: GroupId, id: NodeId, copy: Survivor) -> String {
-    let node = topology
-        .nodes
-        .get(&id)
-        .map_or_else(|| id.short(), |node| format!("{}:{}", node.host, node.client_port()));
+    let node = topology.nodes.get(&id).map_or_else(|| id.short(), |node| node.client_address());
     let missing = match copy.age_millis {
         Some(millis) => {
             format!("what was written in the last {:.1} seconds may be missing", millis as f64 / 1000.0)

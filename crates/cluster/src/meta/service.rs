@@ -203,7 +203,7 @@ impl Desk {
         let topology = identity.topology().borrow().clone();
         match (topology.nodes.get(&id), topology.meta.get(&id)) {
             (Some(known), Some(member)) if *known == node => {
-                tracing::info!("node {} at {}:{} joins the cluster", id.short(), node.host, node.port);
+                tracing::info!("node {} at {} joins the cluster", id.short(), node.client_address());
                 Answer::Joined { cluster, member: *member }
             }
             _ => Answer::Unavailable("another change came first".into()),

@@ -88,8 +88,7 @@ fn check_division(
         // A follower may lack the last writes.
         if !view.serves(only) {
             let leader = view.master(only).and_then(|id| view.topology.nodes.get(&id));
-            let place =
-                leader.map(|node| format!(" ({}:{})", node.host, node.client_port())).unwrap_or_default();
+            let place = leader.map(|node| format!(" ({})", node.client_address())).unwrap_or_default();
             return refuse(format!(
                 "only its leader knows which databases are empty: send this there{place}"
             ));

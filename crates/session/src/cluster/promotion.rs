@@ -93,9 +93,8 @@ fn check_home(view: &View, region: &str) -> Result<(), CommandError> {
     let mut nowhere = topology.nodes.values().filter(|node| node.region.is_empty());
     match nowhere.next() {
         Some(node) => error(format!(
-            "{}:{} has no cluster-region yet: start it again with one first",
-            node.host,
-            node.client_port()
+            "{} has no cluster-region yet: start it again with one first",
+            node.client_address()
         )),
         None => Ok(()),
     }

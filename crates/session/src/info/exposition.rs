@@ -208,7 +208,7 @@ fn cluster(context: &Context) -> Vec<Family> {
     let behind = view.iter().flat_map(|view| led.iter().flat_map(|(shard, led)| {
         led.copies.iter().map(|copy| {
             let node = view.topology.nodes.get(&copy.node);
-            let replica = node.map_or_else(|| copy.node.short(), |node| format!("{}:{}", node.host, node.client_port()));
+            let replica = node.map_or_else(|| copy.node.short(), |node| node.client_address());
             (vec![("shard", shard.0.to_string()), ("replica", replica)], copy.behind as f64)
         })
     }));

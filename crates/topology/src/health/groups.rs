@@ -74,6 +74,15 @@ impl Case<'_> {
                 instead.unwrap_or_else(|| format!(" If they are gone for good, {RECOVER}."))
             );
         }
+        let leader = self.reports().find(|(node, report)| self.lives(*node) && report.led.contains_key(&id));
+        if let Some((leader, _)) = leader
+            && leader != self.view.me
+        {
+            return format!(
+                "{what} through this node, which hears no leader. {} says that it leads the shard: ask there too.",
+                self.name(leader)
+            );
+        }
         format!(
             "{what}: it has no leader. An election takes less than a second; if this stays so, the logs of {} say what \
              they wait for. If most of its copies are lost for good, {RECOVER}.",
@@ -126,12 +135,28 @@ impl Case<'_> {
             |report: &Report| report.standing.as_ref().is_some_and(|standing| !standing.is_governed);
         let nodes = self.reports().filter(|(id, report)| self.lives(*id) && is_ungoverned(report));
         let nodes: Vec<NodeId> = nodes.map(|(id, _)| id).collect();
-        (!nodes.is_empty() && !self.view.topology.nodes.is_empty()).then(|| {
-            format!(
-                "No leader of the metadata group is heard on {}: no node can join or be replaced without one. If most nodes are \
-                 gone for good, {RECOVER}.",
-                self.names(&nodes)
-            )
+        if nodes.is_empty() || self.view.topology.nodes.is_empty() {
+            return None;
+        }
+        let names = self.names(&nodes);
+        Some(match self.metadata_leader() {
+            Some(leader) => format!(
+                "{} leads the metadata group, but is not heard on {names}. If this stays so, look at the disk and the network \
+                 there.",
+                self.name(leader)
+            ),
+            None => format!(
+                "No leader of the metadata group is heard on {names}: no node can join or be replaced without one. If most \
+                 nodes are gone for good, {RECOVER}."
+            ),
+        })
+    }
+
+    /// The node that leads the metadata group, and has lately had a majority behind it.
+    fn metadata_leader(&self) -> Option<NodeId> {
+        self.reports().find_map(|(id, report)| {
+            let standing = report.standing.as_ref()?;
+            (standing.is_governed && standing.voters.contains_key(&GroupId::META)).then_some(id)
         })
     }
 
@@ -142,7 +167,10 @@ impl Case<'_> {
         let wanted = |group: GroupId| match topology.shards.get(&group) {
             Some(shard) => shard.voting().filter(|id| self.lives(*id)).map(|id| shard.copies[&id]).collect(),
             None => {
-                let living = topology.meta.iter().filter(|(id, _)| self.lives(**id));
+                // A node with a bad disk loses its vote to a spare one, and waiting does not bring it back.
+                let has_bad_disk =
+                    |id| self.reports().any(|(node, report)| node == id && report.disk_trouble.is_some());
+                let living = topology.meta.iter().filter(|(id, _)| self.lives(**id) && !has_bad_disk(**id));
                 &topology.meta_voters(&silent) & &living.map(|(_, member)| *member).collect()
             }
         };
@@ -232,6 +260,46 @@ mod tests {
         assert_says(&with(&[1, 2, 3, 99], &first), State::Degraded, &["in these groups: meta."]);
         assert_says(&with(&[1, 2], &first), State::Degraded, &["in these groups: meta."]);
         assert_says(&with(&[1, 2, 3], &BTreeSet::new()), State::Degraded, &["in these groups: shard-1."]);
+    }
+
+    #[test]
+    fn a_forced_recovery_is_not_suggested_while_the_metadata_group_has_a_leader_with_a_majority() {
+        let with_majority = |is_governed| {
+            let voters = [(GroupId::META, [1, 2, 3].into())].into();
+            let standing = Some(Standing { is_governed, voters, ..Standing::default() });
+            let mut nodes = well();
+            nodes.insert(id(1), Known::Says(Report { standing, ..leading(&[1]) }, 0));
+            nodes.insert(
+                id(3),
+                Known::Says(Report { standing: Some(Standing::default()), ..leading(&[3]) }, 0),
+            );
+            examine(&view(&[], 3), &nodes)
+        };
+        let unheard = "h:7001 leads the metadata group, but is not heard on h:7003.";
+        assert_says(&with_majority(true), State::Degraded, &[unheard]);
+        assert_says(&with_majority(false), State::Degraded, &["CLUSTER RECOVER FORCE"]);
+    }
+
+    #[test]
+    fn a_node_that_knows_no_leader_names_the_one_that_says_it_leads() {
+        let mut nodes = well();
+        nodes.insert(id(2), Known::Silent(Default::default()));
+        nodes.insert(id(3), Known::Says(leading(&[2, 3]), 0));
+        let expected = ["h:7003 says that it leads the shard", "2 of 3 copies", "has not answered"];
+        assert_says(&examine(&view(&[2], 3), &nodes), State::Down, &expected);
+    }
+
+    #[test]
+    fn nobody_is_told_to_wait_for_the_vote_of_a_failed_disk() {
+        let voters = [(GroupId::META, [1, 2].into())].into();
+        let standing = Some(Standing { is_governed: true, voters, ..Standing::default() });
+        let mut nodes = well();
+        nodes.insert(id(1), Known::Says(Report { standing, ..leading(&[1]) }, 0));
+        nodes.insert(
+            id(3),
+            Known::Says(Report { disk_trouble: Some("it has failed".into()), ..leading(&[3]) }, 0),
+        );
+        assert_says(&examine(&view(&[], 3), &nodes), State::Degraded, &["The disk of h:7003"]);
     }
 
     #[test]

@@ -133,7 +133,7 @@ impl Case<'_> {
     /// Where an operator finds a node.
     fn name(&self, id: NodeId) -> String {
         let node = self.view.topology.nodes.get(&id);
-        node.map_or_else(|| id.short(), |node| format!("{}:{}", node.host, node.client_port()))
+        node.map_or_else(|| id.short(), |node| node.client_address())
     }
 
     fn names<'n>(&self, ids: impl IntoIterator<Item = &'n NodeId>) -> String {
