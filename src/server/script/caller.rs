@@ -159,7 +159,7 @@ impl<N: Borrow<Server>, S: Borrow<Session>> Caller for Client<N, S> {
         }
         // Its writes go into the log, where every node must understand them.
         let is_too_new = |view: &View| view.topology.version < entry.command.version;
-        if entry.command.version > version::FORWARDING
+        if entry.command.version > version::SCRIPT_EFFECTS
             && entry.session.is_none()
             && server.context.view().as_deref().is_some_and(is_too_new)
         {

@@ -19,8 +19,8 @@
 //!   applying entries never waits for a read from the disk.
 //! - **An append is complete only when the write-ahead log confirms it.** Its entries can be read at once, but the member does
 //!   not acknowledge them until then. The `durability` setting decides whether that takes a sync.
-//! - **Some records are synced whatever `durability` says:** votes, membership changes, the metadata group's entries, and
-//!   proposals that are marked as [`VITAL`].
+//! - **Some records are synced whatever `durability` says:** a new term, this member's own vote, membership changes, the
+//!   metadata group's entries, and proposals that are marked as [`VITAL`].
 //! - **A vote is on disk before anybody relies on it.** `save_vote` usually returns earlier, so that a slow disk does not block
 //!   openraft. Sending the vote and becoming leader wait for [`Pending`].
 //! - **The stored commit index may lag, but is never ahead.** A shard writes it with its next append. The metadata group writes

@@ -14,7 +14,7 @@ use crate::server::dispatch::turn::Turn;
 
 /// Those that a client may still expect here. Their leaders are reached as the standalone port's requests reach them.
 pub(crate) fn led_lately(view: &View, now: Instant) -> impl Iterator<Item = GroupId> {
-    let can_forward = view.topology.version >= version::STANDALONE_PORTS;
+    let can_forward = view.topology.version >= version::FORWARDING;
     view.topology
         .shards
         .keys()
@@ -45,7 +45,7 @@ pub fn followed_in_walk(
     let lists = matches!(command.name, "keys" | "scan");
     let is_replica_read = session.reads_replicas();
     let is_walk = lists || is_replica_read && matches!(command.name, "dbsize" | "randomkey");
-    if !is_walk || session.port.replica || view.topology.version < version::STANDALONE_PORTS {
+    if !is_walk || session.port.replica || view.topology.version < version::FORWARDING {
         return Ok(Vec::new());
     }
     let master = view.followed(view.me);

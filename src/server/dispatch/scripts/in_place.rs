@@ -140,12 +140,13 @@ impl Interrupted {
         let running = turn.server.scripts.enter(running);
         let (tell, answer) = oneshot::channel();
         let proto = session.proto;
-        let database = Some(session.database);
+        let database = session.database;
         turn.server.workers.start(move || {
             let caller = &*job.caller;
             let patience = &running.patience();
             let Occasion { now, seed, .. } = occasion;
-            let setting = Setting { caller, patience, now, seed, memory: job.memory, database };
+            let setting =
+                Setting { caller, patience, now, seed, memory: job.memory, database: Some(database) };
             let (ends, index) = first.go_on(
                 (&job.resolved(), progress),
                 (setting, occasion),
@@ -154,7 +155,7 @@ impl Interrupted {
             );
             drop(running);
             let mut stamp = Vec::new();
-            first.database(database.unwrap_or(0)).put_stamp(&job, (occasion.asker, index), &mut stamp);
+            first.database(database).put_stamp(&job, (occasion.asker, index), &mut stamp);
             bytes.splice(..0, stamp);
             let _ = tell.send(Answer { bytes, ends: Some(ends), ..Answer::default() });
         });
