@@ -69,6 +69,16 @@ OPERATE = [
     ),
     Check("cluster failover", "the key has survived the page", has_key("-p 7001")),
     Check("--cluster create", "the cluster takes writes", prints("redis-cli -c -p 7003 set hello world", "OK")),
+    Check(
+        "--cluster create",
+        "a node that comes back empty says how to rejoin, and that works",
+        "until slotcast status 127.0.0.1:7001; do sleep 0.1; done\n"
+        "redis-cli -p 7003 shutdown; wait $!\n"
+        "slotcast --port 7003 --cluster-enabled yes --dir empty > empty.log &\n"
+        "until grep -s 'misses a node here.*CLUSTER MEET' empty.log; do sleep 0.1; done\n"
+        "redis-cli -p 7003 cluster meet 127.0.0.1 7001\n"
+        "until slotcast status 127.0.0.1:7003 > /dev/null; do sleep 0.1; done",
+    ),
 ]
 
 REGIONS = [

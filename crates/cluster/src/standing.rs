@@ -40,7 +40,7 @@ impl Inspector {
         let mut troubles = self.copies(&topology);
         let is_former =
             |cluster: u64| topology.origin.as_ref().is_some_and(|origin| origin.clusters.contains(&cluster));
-        // An empty node joins the caller's cluster by itself, and health already says what it waits for.
+        // For an empty node, health already says what it needs to join the caller's cluster.
         let is_member = matches!(identity.hello().phase, Phase::Member(_));
         if let Some((cluster, addr)) = identity.caller()
             && is_member

@@ -36,6 +36,12 @@ pub async fn gather(identity: &NodeIdentity) -> Result<Vec<Seed>, String> {
         return Ok(seeds);
     }
     if slots < SLOTS {
+        if let Some((cluster, address)) = identity.caller() {
+            return Err(format!(
+                "no cluster-seeds are configured, and cluster {cluster}, which calls from {address}, misses a node here; to join it, \
+                 send this node CLUSTER MEET with the address and client port of one of its nodes"
+            ));
+        }
         return Err(format!(
             "no cluster-seeds are configured; redis-cli --cluster create makes a cluster of such nodes ({} known here, \
              {slots} of {SLOTS} slots spoken for)",

@@ -16,8 +16,8 @@ pub fn warn_of(files: &[Checked]) {
     for (database, names) in databases {
         warn!(
             "database {database} of this backup has keys that look like a near cache's write-behind queues: {}. Once they are \
-             restored, workers store their old values again, also over newer ones. To prevent that, stop the workers before the \
-             restore, and delete these keys before you start them again. That also discards queued values that were never stored",
+             restored, workers store their old values again, also over newer ones. To prevent that, stop the workers now, and \
+             delete these keys after the restore, before you start them again. That also discards queued values that were never stored",
             Vec::from_iter(names).join(" ")
         );
     }
