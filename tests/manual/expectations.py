@@ -73,7 +73,8 @@ OPERATE = [
         "--cluster create",
         "a node that comes back empty says how to rejoin, and that works",
         "until slotcast status 127.0.0.1:7001; do sleep 0.1; done\n"
-        "redis-cli -p 7003 shutdown; wait $!\n"
+        "PID=$(redis-cli -p 7003 info server | grep ^process_id: | tr -dc 0-9)\n"
+        "redis-cli -p 7003 shutdown; wait $PID\n"
         "slotcast --port 7003 --cluster-enabled yes --dir empty > empty.log &\n"
         "until grep -s 'misses a node here.*CLUSTER MEET' empty.log; do sleep 0.1; done\n"
         "redis-cli -p 7003 cluster meet 127.0.0.1 7001\n"
