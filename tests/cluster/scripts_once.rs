@@ -1,5 +1,7 @@
 //! What follows from scripts running once, on the leader: they may take their time, do what they like, and be ended.
 
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use slotcast_testkit::client::{Client, connect};
@@ -283,6 +285,44 @@ fn a_script_over_two_shards_counts_whole_while_their_slots_move() {
         }
     }
     keys.iter().for_each(|key| assert_eq!(cluster.ask(&["GET", key]), counted.to_string()));
+}
+
+/// Scripts that compete for slots ask every shard for its earlier writes, also one that is about to close.
+#[test]
+fn competing_scripts_wait_for_no_shard_that_was_merged_away() {
+    let cluster = Cluster::of(1, "merged-away", &["--cluster-shards", "3", "--durability", "quorum-fsync"]);
+    let port = cluster.ports[0];
+    let all = "for n = 0, 23 do redis.call('incr', 'k' .. n) end return 1";
+    let is_over = AtomicBool::new(false);
+    let count = || {
+        let mut client = connect(port);
+        let mut counted = 0;
+        while !is_over.load(Relaxed) {
+            assert_eq!(eval(&mut client, all, &[]), "(integer) 1");
+            counted += 1;
+        }
+        counted
+    };
+    let arrange = || {
+        for shards in ["6", "2"].repeat(15) {
+            assert_eq!(connect(port).ask(&format!("CLUSTER ARRANGE SHARDS {shards}")), "OK");
+            let begun = Instant::now();
+            while connect(port).ask("CLUSTER ARRANGE") != "(empty array)" {
+                assert!(begun.elapsed() < LIMIT, "there are not {shards} shards");
+                std::thread::sleep(Duration::from_millis(10));
+            }
+        }
+    };
+    let counted: u64 = std::thread::scope(|scope| {
+        let clients = [scope.spawn(count), scope.spawn(count), scope.spawn(count)];
+        let arranged = scope.spawn(arrange).join();
+        is_over.store(true, Relaxed);
+        arranged.unwrap();
+        clients.into_iter().map(|client| client.join().unwrap()).sum()
+    });
+    for n in 0..24 {
+        assert_eq!(cluster.ask(&["GET", &format!("k{n}")]), counted.to_string());
+    }
 }
 
 /// Sends requests again and again, each time from a client that is killed at another moment.

@@ -1,6 +1,7 @@
 //! Seeing a script through that runs [aside](slotcast_shard::script::aside): its turn, its slots, its attempts and its entries.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -133,6 +134,20 @@ impl Attendant {
             proposer.submit_all(pieces);
         }
         timeout(limit, answer).await.ok()?.ok()
+    }
+
+    /// Submits a piece that changes nothing, and takes it for refused if its replica closes meanwhile, as that of a merged shard does.
+    /// A closed replica answers no entry that was under way, and the script would keep its slots in other shards until the timeout.
+    async fn submit_check(&self, shard: &Shard, steps: Vec<PieceStep>, units: Vec<u8>) -> Option<PieceReply> {
+        let mut submitted = pin!(self.submit(shard, steps, units));
+        loop {
+            if let Ok(answer) = timeout(LOOK, &mut submitted).await {
+                return answer;
+            }
+            if shard.proposer().is_none() {
+                return Some(PieceReply::NotLeader);
+            }
+        }
     }
 
     /// Puts a forwarded script's replies into the log, with its entry; whether that is settled, or left to its sender to find out.
@@ -313,7 +328,8 @@ impl Attendant {
                 || shard.keyspace.reserved.is_any()
                     && shard.proposer().is_some_and(|proposer| !proposer.is_idle())
         };
-        let asked = aside.led().filter(is_behind).map(|shard| self.submit(shard, Vec::new(), Vec::new()));
+        let asked =
+            aside.led().filter(is_behind).map(|shard| self.submit_check(shard, Vec::new(), Vec::new()));
         let leads =
             join_all(asked).await.iter().all(|answer| matches!(answer, Some(PieceReply::Applied { .. })));
         let is_open = self.answered_by_log().is_none_or(|(tag, shard)| shard.marks.lock().would_admit(tag));
@@ -377,7 +393,12 @@ impl Attendant {
         let one = async |Proposed { shard, condition, units, has_effects }| {
             let effects = has_effects.then_some(PieceStep::Logged);
             let steps = [PieceStep::Condition(condition)].into_iter().chain(effects).collect();
-            (shard.id, self.submit(&shard, steps, units).await)
+            let answer = if has_effects {
+                self.submit(&shard, steps, units).await
+            } else {
+                self.submit_check(&shard, steps, units).await
+            };
+            (shard.id, answer)
         };
         let each =
             join_all(entries.into_iter().map(one)).await.into_iter().map(|(shard, answer)| match answer {
