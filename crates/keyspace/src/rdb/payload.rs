@@ -101,7 +101,7 @@ fn sealed(mut out: Vec<u8>, version: u16) -> Vec<u8> {
     out
 }
 
-/// The value of a payload. It is not empty. `rules`: the [version](slotcast_base::version) that says what is known.
+/// The value of a payload. It is not empty. `rules`: the [version] that says what is known.
 pub fn restore(payload: &[u8], rules: u16) -> Result<Value, Refused> {
     let (value, version) = opened(payload, rules)?;
     if rules < version::MODULE_PAYLOADS && is_of_module(payload) {

@@ -43,7 +43,7 @@ pub struct Outbound {
     pub is_relayed: bool,
     /// Tells whoever sends that errands are due.
     pub news: Notify,
-    /// The [version](slotcast_base::version) that all nodes know, as whoever sends has last seen it.
+    /// The [version] that all nodes know, as whoever sends has last seen it.
     pub version: AtomicU16,
     state: Mutex<State>,
 }

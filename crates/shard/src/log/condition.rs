@@ -14,7 +14,7 @@ pub const VOID: u64 = 0;
 /// What scripts have seen of one shard.
 #[derive(Debug)]
 pub struct Condition {
-    /// The [version](slotcast_base::version) that all nodes knew. The writes are logged under its rules, because
+    /// The [version] that all nodes knew. The writes are logged under its rules, because
     /// newer ones could give them another effect than the script has seen.
     pub rules: u16,
     /// How often the log's time had been shifted.

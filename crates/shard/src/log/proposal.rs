@@ -167,7 +167,7 @@ impl<'a> Effects<'a> {
     }
 }
 
-/// The start of an entry. `rules`: the [version](slotcast_base::version) that all nodes know.
+/// The start of an entry. `rules`: the [version] that all nodes know.
 pub fn begin(rules: u16, time: LogTime, seed: u64, out: &mut Vec<u8>) {
     out.push(match rules {
         ..=FIRST => FORM_1,

@@ -67,7 +67,7 @@ pub const ENTRY_UNITS: usize = 4096;
 /// What an entry begins with.
 #[derive(Clone, Copy, Debug)]
 pub struct Head {
-    /// The [version](slotcast_base::version) that all nodes know.
+    /// The [version] that all nodes know.
     pub rules: u16,
     /// The log's time.
     pub time: LogTime,
@@ -222,7 +222,7 @@ impl Proposer {
         &self.group
     }
 
-    /// The [version](slotcast_base::version) that all nodes know.
+    /// The [version] that all nodes know.
     pub fn version(&self) -> u16 {
         self.view.load().topology.version
     }
