@@ -1,4 +1,4 @@
-# From the repository's root: docker build --file deploy/Dockerfile --tag slotcast:0.7.0 .
+# From the repository's root: docker build --file deploy/Dockerfile --tag slotcast:0.8.0 .
 # With --build-arg PGO=no it builds without profile guidance: sooner, but a slower server.
 
 FROM rust:1.95-bookworm AS build

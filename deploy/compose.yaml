@@ -5,7 +5,7 @@
 name: slotcast
 
 x-node: &node
-  image: slotcast:0.7.0
+  image: slotcast:0.8.0
   pull_policy: never
   restart: unless-stopped
   init: true

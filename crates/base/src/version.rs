@@ -25,7 +25,7 @@ use std::sync::OnceLock;
 pub const FIRST: u16 = 1;
 /// What this one understands. The first change after a release that adds something new raises it by one, and with it the
 /// second number of the workspace's version.
-pub const NEWEST: u16 = 7;
+pub const NEWEST: u16 = 8;
 
 // Version 2: commands
 
