@@ -1,7 +1,7 @@
 //! What a node remembers of its recent views, because clients act on what they were told some seconds ago.
 //!
 //! A command without keys gets no `MOVED`, so a client with an old slot map sends `KEYS` or `FLUSHALL` to the masters of that map
-//! and would miss a shard without any error. The shard's former master therefore goes on answering for it.
+//! and would miss a shard without any error. The shard's former master therefore goes on listing its keys, and refuses flushes.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
@@ -57,7 +57,7 @@ impl View {
         }
         if masters != self.listed_masters() {
             let is_shown = std::mem::take(&mut past.is_shown);
-            // A node that starts or is cut off names itself for want of others. A flush here must not reach all shards for that alone.
+            // A node that starts or is cut off names itself for want of others. A flush here must not be refused for that alone.
             let is_guess = masters
                 .iter()
                 .any(|(shard, node)| *node == self.me && before.master(*shard) != Some(self.me));

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use slotcast_command::error::CommandError;
 use slotcast_command::keys::scan::walked;
-use slotcast_command::spec::Run;
+use slotcast_command::spec::{Command, Run};
 use slotcast_session::Session;
 use slotcast_session::commands::connection::selected;
 use slotcast_session::context::Context;
@@ -17,7 +17,9 @@ use slotcast_shard::log::selection::{Selection, watch_marker};
 use slotcast_shard::unit::Resolved;
 use slotcast_wire::args::OwnedArgs;
 use slotcast_wire::request::BESIDE;
+use tokio::time::Instant;
 
+use crate::server::dispatch::routing::stale_maps::may_flush_too_little;
 use crate::server::dispatch::scripts::Scripted;
 use crate::server::dispatch::turn::Turn;
 
@@ -115,6 +117,15 @@ pub fn walks_beyond(turn: &Turn<'_>, session: &Session, shard: &Shard, requests:
         && turn.shards.keys().any(|other| *other != shard.id && view.serves(*other))
 }
 
+/// Whether a transaction for a shard that this node leads has a flush that [must be refused](may_flush_too_little).
+pub fn has_doubtful_flush(turn: &Turn<'_>, shard: &Shard, requests: &[Resolved<'_>]) -> bool {
+    let Some(view) = turn.view.as_ref().filter(|view| !turn.is_standalone() && view.serves(shard.id)) else {
+        return false;
+    };
+    let mut without_keys = requests.iter().filter(|(command, _)| command.keys.is_empty());
+    without_keys.any(|request| may_flush_too_little(view, *request, Instant::now()))
+}
+
 /// Whether CLIENT CACHING YES is among the requests. The data requests are executed before the session's, so it holds
 /// for all of them: what is remembered needlessly is told needlessly, and no more.
 pub fn opts_in(queued: &Queued) -> bool {
@@ -134,10 +145,10 @@ pub fn on_keys(queued: &Queued) -> impl Iterator<Item = (&'static Entry, &OwnedA
 
 /// The requests of a batch that are writes to all keys (FLUSHALL): the log of one shard takes the transaction, the others
 /// that this node leads are to follow it.
-pub fn sweeping(queued: &Queued) -> impl Iterator<Item = &[u8]> {
+pub fn sweeping(queued: &Queued) -> impl Iterator<Item = (&'static Command, &OwnedArgs)> {
     let sweeps =
         on_keys(queued).filter(|(entry, _)| entry.command.is_write() && entry.command.keys.is_empty());
-    sweeps.map(|(_, args)| args.encoded())
+    sweeps.map(|(entry, args)| (entry.command, args))
 }
 
 /// The rows of a batch's requests: they were found when the requests were queued, and rows don't change.

@@ -29,8 +29,11 @@ use crate::server::dispatch::execution::expiry::is_overdue;
 use crate::server::dispatch::execution::watch::renew_absent;
 use crate::server::dispatch::logs::{pin_behind, pin_log, reads_logs, reads_only_versions};
 use crate::server::dispatch::other_nodes::involve_others;
-use crate::server::dispatch::queued::{Routed, entries, on_keys, opts_in, selected_databases, walks_beyond};
+use crate::server::dispatch::queued::{
+    Routed, entries, has_doubtful_flush, on_keys, opts_in, selected_databases, walks_beyond,
+};
 use crate::server::dispatch::routing::redirects::route_channels;
+use crate::server::dispatch::routing::stale_maps::FLUSH_AFTER_HANDOVER;
 use crate::server::dispatch::scripts::Scripted;
 use crate::server::dispatch::scripts::busy::{held_by_script, wait_for_renewal, wait_for_script};
 use crate::server::dispatch::scripts::in_place::{InPlace, Unfinished};
@@ -167,6 +170,9 @@ impl Dispatch<'_> {
     /// Makes a transaction a proposal for its shard's log.
     fn plan_proposal(&mut self, routed: Routed<'_>) -> Result<Plan, Step> {
         let shard = routed.shard;
+        if has_doubtful_flush(&self.turn, shard, routed.scripted.requests) {
+            return Err(self.client.refuse_exec(FLUSH_AFTER_HANDOVER.into()));
+        }
         for &(command, args) in routed.scripted.requests {
             self.scripts.lend_text(&self.turn, shard, command, args);
         }

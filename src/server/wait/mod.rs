@@ -10,6 +10,7 @@ pub(crate) mod counting;
 mod fills;
 pub(crate) mod frames;
 mod journaled;
+mod led_shards;
 mod migrating;
 mod pause;
 pub(crate) mod pending;

@@ -77,6 +77,8 @@ pub struct Deadlines {
     pub own: Option<Instant>,
     /// For early fills it waits only once.
     pub has_awaited_fills: bool,
+    /// An earlier attempt may have written to some of its shards.
+    pub is_partly_done: bool,
 }
 
 /// The first request of a connection's input, while it waits.

@@ -21,7 +21,6 @@ use tokio::time::Instant;
 use crate::server::connection::Connection;
 use crate::server::dispatch::logs::{reads_logs, reads_only_versions};
 use crate::server::dispatch::piece::propose;
-use crate::server::dispatch::queued::sweeping;
 use crate::server::dispatch::routing::standalone::{FRESH, NO_REPLICA};
 use crate::server::dispatch::step::Plan;
 use crate::server::push::mirrored::await_log;
@@ -132,32 +131,5 @@ impl Connection {
             Some(_) => None,
             None => Some(((uncertain(), None), None)),
         }
-    }
-
-    /// After a transaction that has flushed its shard: flushes the others this node leads; false: it may not have.
-    async fn sweep_others(&mut self, queued: &Queued, done: GroupId) -> bool {
-        // Such a transaction is taken only where there is one shard.
-        let is_forwarded = self.session.port.standalone;
-        for request in sweeping(queued).filter(|_| !is_forwarded) {
-            loop {
-                self.routed_by = self.server.context.view();
-                if self.routed_by.as_ref().is_some_and(|view| view.awaits_a_leader()) {
-                    if self.park().await {
-                        continue;
-                    }
-                    return false;
-                }
-                let replies = self.propose_to_led(request, Some(done)).await;
-                if replies.iter().all(|reply| matches!(reply, Ok(Ok(PieceReply::Applied { .. })))) {
-                    break;
-                }
-                // A leadership has moved, or slots are about to: then it waits. Flushing the others twice does no harm.
-                let is_refused = |reply: &_| matches!(reply, Ok(Ok(PieceReply::NotLeader)));
-                if !replies.iter().any(is_refused) || !self.park().await {
-                    return false;
-                }
-            }
-        }
-        true
     }
 }

@@ -9,34 +9,27 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::task::Poll;
 use std::time::Duration;
 
-use futures::future::{OptionFuture, join_all};
+use futures::future::OptionFuture;
 use slotcast_base::id::GroupId;
-use slotcast_command::execute::answer_nowhere;
 use slotcast_session::sampling::pace;
 use slotcast_session::shared::clients::Unblocked;
-use slotcast_shard::asker::{Asker, PieceReply};
-use slotcast_shard::log::piece::{OUTCOME_TIMEOUT, PieceStep, outcome_timeout};
-use slotcast_shard::log::proposal::put_request;
-use slotcast_shard::log::request::parse_logged;
+use slotcast_shard::log::piece::{OUTCOME_TIMEOUT, outcome_timeout};
 use slotcast_shard::script::job::Job;
 use slotcast_wire::redirect::{ClusterDown, Redirect};
 use slotcast_wire::reply::Reply;
-use slotcast_wire::request::{Request, RequestParser};
-use tokio::sync::oneshot::error::RecvError;
-use tokio::time::error::Elapsed;
+use slotcast_wire::request::RequestParser;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::server::admin::backup::Backup;
 use crate::server::asker;
 use crate::server::connection::Connection;
 use crate::server::dispatch::afar::Afar;
-use crate::server::dispatch::piece::{first_request, propose, propose_as, with_first_request};
-use crate::server::dispatch::routing::stale_maps::led_lately;
+use crate::server::dispatch::piece::with_first_request;
 use crate::server::dispatch::step::{Obstacle, Task};
 use crate::server::push::mirrored::await_log;
 use crate::server::recorder::{Ended, Recorder};
 use crate::server::script::attendant::Attendant;
-use crate::server::wait::pending::{Awaited, Deadlines, Deferred, Pending, Replies, UNCERTAIN};
+use crate::server::wait::pending::{Awaited, Deadlines, Deferred, Pending, Replies};
 
 /// How long `redis-cli` is kept waiting for a slot that it moves; a large one takes its time.
 const MOVE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -219,7 +212,7 @@ impl Connection {
                 Box::pin(self.wait_for_copies(counting)).await;
                 Deferred::Answered
             }
-            Task::ProposeAll => self.propose_all().await,
+            Task::ProposeAll => self.propose_all(pending.entry.command).await,
             Task::Transaction(planned) => {
                 self.execute(&mut planned.0, &mut planned.1, &mut pending.took).await
             }
@@ -390,7 +383,7 @@ impl Connection {
         timeout_at(until, routes.changed()).await.is_ok_and(|changed| changed.is_ok())
     }
 
-    fn is_routed_as_before(&self) -> bool {
+    pub(super) fn is_routed_as_before(&self) -> bool {
         let now = self.server.context.view();
         now.as_ref().zip(self.routed_by.as_ref()).is_some_and(|(now, then)| Arc::ptr_eq(now, then))
     }
@@ -424,66 +417,5 @@ impl Connection {
         let down = Redirect::ClusterDown(ClusterDown::Cluster).to_string();
         Reply::new(&mut self.output, self.session.proto).error(&down);
         Deferred::Answered
-    }
-
-    /// FLUSHALL: a write to every shard this node leads.
-    async fn propose_all(&mut self) -> Deferred {
-        let request = first_request(&self.input).0;
-        let request = request.encoded();
-        // What it leads now may be less than what it was routed by.
-        if !self.is_routed_as_before() {
-            return Deferred::unrouted();
-        }
-        let replies = self.propose_to_led(request, None).await;
-        let all = replies.iter().map(|reply| match reply {
-            Ok(Ok(PieceReply::Applied { bytes, .. })) => Some(bytes),
-            _ => None,
-        });
-        if let Some(all) = all.collect::<Option<Vec<_>>>() {
-            match all.first() {
-                Some(bytes) => self.output.extend_from_slice(bytes),
-                // It leads nothing.
-                None => {
-                    let mut parsed = Request::default();
-                    if let Some(command) = parse_logged(request, &mut parsed) {
-                        let reply = &mut Reply::new(&mut self.output, self.session.proto);
-                        answer_nowhere(command, parsed.args(request), reply);
-                    }
-                }
-            }
-        } else if replies.iter().any(|reply| matches!(reply, Ok(Ok(PieceReply::NotLeader)))) {
-            // A leadership has just moved. Flushing the others twice does no harm.
-            return Deferred::unrouted();
-        } else {
-            Reply::new(&mut self.output, self.session.proto).error(UNCERTAIN);
-        }
-        Deferred::Answered
-    }
-
-    /// Proposes a request to every shard this node leads, `but` one. A flush also goes to those that it has [led lately](led_lately).
-    pub(super) async fn propose_to_led(
-        &self,
-        request: &[u8],
-        but: Option<GroupId>,
-    ) -> Vec<Result<Result<PieceReply, RecvError>, Elapsed>> {
-        let mut units = Vec::new();
-        put_request(request, &mut units);
-        let shards = self.server.shards.load_full();
-        let led =
-            shards.values().filter(|shard| Some(shard.id) != but && self.server.context.leads(shard.id));
-        let asked = led.map(|shard| propose(&self.session, shard, vec![PieceStep::Logged], units.clone()));
-        let mut asked = Vec::from_iter(asked);
-        let is_flush = parse_logged(request, &mut Request::default())
-            .is_some_and(|command| matches!(command.name, "flushall" | "flushdb"));
-        if let Some(view) = self.server.context.view().filter(|_| is_flush) {
-            let stand_ins = self.server.stand_ins.load();
-            let asker =
-                Asker { is_forwarded: true, author: Some(self.session.client.id), ..Asker::default() };
-            let former = led_lately(&view, Instant::now()).filter(|id| Some(*id) != but);
-            for shard in former.filter_map(|id| stand_ins.get(&id)) {
-                asked.push(propose_as((&self.session, asker), shard, vec![PieceStep::Logged], units.clone()));
-            }
-        }
-        join_all(asked.into_iter().map(|reply| timeout(OUTCOME_TIMEOUT, reply))).await
     }
 }

@@ -60,12 +60,12 @@ fn a_node_that_leads_nothing_is_a_replica_and_an_empty_one_a_master() {
 }
 
 #[test]
-fn a_map_from_before_a_nodes_return_lists_and_clears_all_keys() {
+fn a_map_from_before_a_nodes_return_lists_all_keys_and_its_flush_is_refused() {
     let mut cluster = Cluster::start("stale-map", &[]);
     cluster.is_led_at_home();
     cluster.write(0..30);
     cluster.kill(0);
-    assert_ne!(leader(&cluster, "b"), 0);
+    let interim = leader(&cluster, "b");
     cluster.run(0);
     cluster.eventually("its shard is back", || {
         ask(cluster.ports[0], &["EXISTS", "b"]).is_ok_and(|reply| reply == ":0")
@@ -74,14 +74,18 @@ fn a_map_from_before_a_nodes_return_lists_and_clears_all_keys() {
     assert_eq!(listed(&cluster, &[1, 2]), 40);
     let counted = || (0..3).map(|n| at(&cluster, n).ask("DBSIZE").parse::<usize>().unwrap()).sum::<usize>();
     assert_eq!(counted(), 41, "no key counts twice");
-    for node in [1, 2] {
-        at(&cluster, node).says("FLUSHALL", "OK");
+    let mut former = at(&cluster, interim);
+    former.says("FLUSHALL; FLUSHDB ASYNC; FLUSHALL nonsense", "-TRYAGAIN; -TRYAGAIN; -ERR");
+    former.says("MULTI; FLUSHALL; EXEC; SCRIPT FLUSH", "OK; QUEUED; -EXECABORT; OK");
+    assert_eq!(counted(), 41, "not even the shard that it leads is flushed");
+    for node in 0..3 {
+        cluster.eventually("the old map has expired", || at(&cluster, node).ask("FLUSHALL") == "OK");
     }
     assert_eq!(counted(), 0);
 }
 
 #[test]
-fn a_map_that_names_a_stand_in_clears_all_keys() {
+fn a_flush_at_a_replica_that_has_stood_in_deletes_nothing() {
     let mut cluster = Cluster::start("stand-in", &["--cluster-shards", "1"]);
     cluster.is_led_at_home();
     cluster.eventually("all know each other", || cluster.ports.iter().all(|port| is_arranged(*port)));
@@ -89,8 +93,9 @@ fn a_map_that_names_a_stand_in_clears_all_keys() {
     cluster.kill(0);
     // Until the election each survivor has named the other.
     let winner = leader(&cluster, "b");
-    at(&cluster, 3 - winner).says("FLUSHALL", "OK");
-    at(&cluster, winner).says("DBSIZE", "0");
+    let error = ask(cluster.ports[3 - winner], &["FLUSHALL"]).unwrap();
+    assert!(error.starts_with("-TRYAGAIN") && error.contains("standalone port"), "{error}");
+    at(&cluster, winner).says("DBSIZE; FLUSHALL; DBSIZE", "6; OK; 0");
 }
 
 #[test]

@@ -1,10 +1,16 @@
-//! The shards that a command without keys covers although this node does not lead them: see [`slotcast_topology::past`].
+//! The shards that a client may expect at this node although another leads them: see [`slotcast_topology::past`].
+//!
+//! That is a guess about the client's slot map. It may widen a listing, but never a flush, which is refused instead.
 
 use slotcast_base::id::GroupId;
 use slotcast_base::version;
+use slotcast_command::error::CommandError;
+use slotcast_command::execute::answer_nowhere;
 use slotcast_command::spec::Command;
 use slotcast_session::Session;
+use slotcast_shard::unit::Resolved;
 use slotcast_topology::view::View;
+use slotcast_wire::reply::{Proto, Reply};
 use tokio::time::Instant;
 
 use crate::server::dispatch::routing::leases::is_fresh;
@@ -12,14 +18,29 @@ use crate::server::dispatch::routing::moving::has_all;
 use crate::server::dispatch::step::{Obstacle, Refusal};
 use crate::server::dispatch::turn::Turn;
 
-/// Those that a client may still expect here. Their leaders are reached as the standalone port's requests reach them.
-pub(crate) fn led_lately(view: &View, now: Instant) -> impl Iterator<Item = GroupId> {
+/// The answer to a flush that [might miss a shard](may_flush_too_little).
+pub const FLUSH_AFTER_HANDOVER: CommandError = CommandError::text(
+    "TRYAGAIN Nothing was deleted: a shard of this node has a new master. Retry in 15 seconds with a fresh slot map, or use the standalone port",
+);
+
+/// Those that a client may still expect here.
+fn led_lately(view: &View, now: Instant) -> impl Iterator<Item = GroupId> {
     let can_forward = view.topology.version >= version::FORWARDING;
     view.topology
         .shards
         .keys()
         .copied()
         .filter(move |shard| can_forward && view.was_master_lately(*shard, now))
+}
+
+/// Whether a request is a valid flush whose client may also mean a shard that another node leads by now.
+pub fn may_flush_too_little(view: &View, (command, args): Resolved<'_>, now: Instant) -> bool {
+    if !matches!(command.name, "flushall" | "flushdb") || led_lately(view, now).next().is_none() {
+        return false;
+    }
+    let mut reply = Vec::new();
+    answer_nowhere(command, args, &mut Reply::new(&mut reply, Proto::Resp2));
+    !reply.starts_with(b"-")
 }
 
 /// Whether a listing or a flush has to wait because this node has just started, and does not know yet what clients expect of it.
