@@ -53,6 +53,9 @@ const VERSION_6: &[&str] = &[
     "json.strappend", "json.strlen", "json.toggle", "json.type", "status",
 ];
 
+/// Those that came with version 7.
+const VERSION_7: &[&str] = &["xcfgset", "xidmprecord", "xnack"];
+
 /// The first version that knows a data command of this name.
 pub const fn since(name: &str) -> u16 {
     match (is_among(name, VERSION_1), is_among(name, VERSION_2), is_among(name, VERSION_3)) {
@@ -60,6 +63,7 @@ pub const fn since(name: &str) -> u16 {
         (_, true, _) => 2,
         (.., true) => 3,
         _ if is_among(name, VERSION_6) => 6,
+        _ if is_among(name, VERSION_7) => 7,
         _ => NEWEST,
     }
 }
@@ -91,11 +95,14 @@ mod tests {
         assert_eq!([since("set"), since("se"), since("sett"), since("zadd")], [FIRST, NEWEST, NEWEST, 2]);
         let known = || rows().flat_map(|row| std::iter::once(row).chain(row.subcommands));
         let is_gone = |name: &&&str| !known().any(|row| row.name == **name);
-        let gone: Vec<_> =
-            VERSION_1.iter().chain(VERSION_2).chain(VERSION_3).chain(VERSION_6).filter(is_gone).collect();
+        let gone: Vec<_> = [VERSION_1, VERSION_2, VERSION_3, VERSION_6, VERSION_7]
+            .into_iter()
+            .flatten()
+            .filter(is_gone)
+            .collect();
         assert!(gone.is_empty(), "logs may hold {gone:?}");
         assert!(known().filter(|row| matches!(row.group, "json" | "bf")).all(|row| row.version == 6));
         let new: Vec<_> = known().filter(|row| row.version == NEWEST).map(|row| row.name).collect();
-        assert_eq!(new, ["xnack", "xcfgset", "xidmprecord"], "these are refused during an upgrade");
+        assert!(new.is_empty(), "these are refused during an upgrade: {new:?}");
     }
 }

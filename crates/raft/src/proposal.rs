@@ -12,7 +12,7 @@ use crate::machine::Local;
 pub const MAX_PROPOSAL: usize = 64 << 20;
 
 /// A proposal that begins with one of these bytes counts only when the disks of a quorum have it, whatever else is waited for.
-pub const VITAL: [u8; 5] = [4, 6, 9, 11, 13];
+pub const VITAL: [u8; 6] = [4, 6, 9, 11, 13, 15];
 
 /// Bytes to put into the log, with what the proposer's own apply shall get beside them. Cheap to clone.
 #[derive(Clone)]

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! entry   = form u8 | leader's time u64 | seed u64 | (18 | length u32 | preamble)? | unit*
-//! form    = 1 | 3 | 5 | 8 | 10 | 12           by the rules of which version of nodes it executes: 1, 2, 3 (4 has the same), 5, 6, 7
+//! form    = 1 | 3 | 5 | 8 | 10 | 12 | 14      by the rules of which version of nodes it executes: 1, 2, 3 (4 has the same), 5, 6, 7, 8
 //! unit    = 0 | length u32 | request          one request, the RESP bytes the client sent
 //!         | 1 | length u32 | transaction      what EXEC executes, with what WATCH demands
 //!         | 2 | length u32 | key*             remove these if they are past their deadline
@@ -27,7 +27,7 @@
 //! In a unit of kind 10, a slot with the highest bit set names the database of those behind it.
 //!
 //! One of more than a megabyte comes in [parts](crate::log::parts). An entry with a unit of kind 6 has a form of
-//! [`VITAL`] instead of 3, 5, 8, 10 or 12, which means the same otherwise.
+//! [`VITAL`] instead of 3, 5, 8, 10, 12 or 14, which means the same otherwise.
 //!
 //! All integers little-endian. Requests stay as they came: the leader copies bytes, a follower parses them with the
 //! parser that took them in. Decoding never panics and never reads past the end; an entry that doesn't decode was
@@ -56,11 +56,13 @@ const FORM_3: u8 = 5;
 const FORM_5: u8 = 8;
 const FORM_6: u8 = 10;
 const FORM_7: u8 = 12;
+const FORM_8: u8 = 14;
 const VITAL_2: u8 = VITAL[0];
 const VITAL_3: u8 = VITAL[1];
 const VITAL_5: u8 = VITAL[2];
 const VITAL_6: u8 = VITAL[3];
 const VITAL_7: u8 = VITAL[4];
+const VITAL_8: u8 = VITAL[5];
 const REQUEST: u8 = 0;
 const TRANSACTION: u8 = 1;
 const EXPIRE: u8 = 2;
@@ -175,7 +177,8 @@ pub fn begin(rules: u16, time: LogTime, seed: u64, out: &mut Vec<u8>) {
         3 | 4 => FORM_3,
         5 => FORM_5,
         6 => FORM_6,
-        _ => FORM_7,
+        7 => FORM_7,
+        _ => FORM_8,
     });
     out.extend_from_slice(&time.0.to_le_bytes());
     out.extend_from_slice(&seed.to_le_bytes());
@@ -349,6 +352,7 @@ pub fn put(unit: &Unit<'_>, out: &mut Vec<u8>) {
 pub fn mark(entry: &mut [u8], units: &[u8]) {
     if let (Some(form), Some(&VITAL_TRANSFER)) = (entry.first_mut(), units.first()) {
         *form = match *form {
+            FORM_8 | VITAL_8 => VITAL_8,
             FORM_7 | VITAL_7 => VITAL_7,
             FORM_6 | VITAL_6 => VITAL_6,
             FORM_5 | VITAL_5 => VITAL_5,
@@ -375,6 +379,7 @@ pub fn decode(entry: &[u8]) -> Result<(u16, LogTime, u64, Units<'_>), Malformed>
         [FORM_5 | VITAL_5] if understood() >= 5 => 5,
         [FORM_6 | VITAL_6] if understood() >= 6 => 6,
         [FORM_7 | VITAL_7] if understood() >= 7 => 7,
+        [FORM_8 | VITAL_8] if understood() >= 8 => 8,
         _ => return Err(Malformed),
     };
     let (time, seed) = (u64::from_le_bytes(take(&mut from)?), u64::from_le_bytes(take(&mut from)?));
