@@ -39,6 +39,9 @@ const STALE: Duration = Duration::from_secs(10);
 /// For a message's way there and back.
 const TRAVEL: Duration = Duration::from_millis(500);
 
+/// A call that is answered within this time has not lain in a socket until its sender was given up, which takes 400 ms.
+const PROMPT: Duration = Duration::from_millis(350);
+
 /// Long messages by sender and number, with when their last part came.
 type Unfinished = Mutex<BTreeMap<(NodeId, u64), (Instant, Vec<u8>)>>;
 
@@ -99,6 +102,15 @@ fn add_part(
     Ok(None)
 }
 
+/// Why a leader has not answered a message.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Unanswered {
+    /// The call was lost, late or refused.
+    Failed,
+    /// The call only lacked the count of an earlier absence, which is known now. That is no fault of the present.
+    OldCount,
+}
+
 /// Where and how one message goes.
 pub struct Call<'a> {
     /// Of the message's shard.
@@ -111,27 +123,29 @@ pub struct Call<'a> {
 
 impl Call<'_> {
     /// The leader's answer, if one comes.
-    pub async fn make(self, server: &Arc<Server>, bus: &Bus, message: Bytes) -> Option<Bytes> {
+    pub async fn make(self, server: &Arc<Server>, bus: &Bus, message: Bytes) -> Result<Bytes, Unanswered> {
         static LONG_MESSAGES: AtomicU64 = AtomicU64::new(0);
         if self.leader.node == Some(server.context.me) {
-            return Some(forwarded::serve(server.clone(), server.context.me, message).await);
+            return Ok(forwarded::serve(server.clone(), server.context.me, message).await);
         }
         let limit = 2 * patience(message.len()) + TRAVEL;
         if message.len() <= PART_BYTES {
             return self.send(server, bus, (self.lane, ERRAND_SERVICE), message, limit).await;
         }
         let number = LONG_MESSAGES.fetch_add(1, Relaxed);
-        let mut answer = None;
+        let mut answer = Bytes::new();
         for (offset, bytes) in (0..).step_by(PART_BYTES).zip(message.chunks(PART_BYTES)) {
             let mut part = Vec::new();
             for field in [number, offset, message.len() as u64] {
                 put_short(&mut part, field);
             }
             part.extend_from_slice(bytes);
-            let taken = self.send(server, bus, (Lane::Bulk, PART_SERVICE), part.into(), limit).await;
-            answer = Some(taken.filter(|taken| !taken.is_empty())?);
+            answer = self.send(server, bus, (Lane::Bulk, PART_SERVICE), part.into(), limit).await?;
+            if answer.is_empty() {
+                return Err(Unanswered::Failed);
+            }
         }
-        answer
+        Ok(answer)
     }
 
     async fn send(
@@ -141,22 +155,24 @@ impl Call<'_> {
         (lane, service): (Lane, u8),
         body: Bytes,
         limit: Duration,
-    ) -> Option<Bytes> {
+    ) -> Result<Bytes, Unanswered> {
         let Some((count, newest)) = self.absences else {
-            return bus.call(self.leader, lane, service, body, limit).await.ok();
+            return bus.call(self.leader, lane, service, body, limit).await.or(Err(Unanswered::Failed));
         };
         let mut body = Vec::from(body);
         body.reserve_exact(1 + size_of::<u64>());
         body.push(service);
         body.extend_from_slice(&count.to_le_bytes());
-        let answer = bus.call(self.leader, lane, COUNTED_SERVICE, body.into(), limit).await.ok()?;
-        if let [OUTDATED, current @ ..] = &answer[..] {
-            if let Some(leader) = self.leader.node {
-                fence_if_replaced(server, bus, leader).await?;
-            }
-            newest.store(u64::from_le_bytes(current.try_into().ok()?), Relaxed);
-            return None;
+        let sent = Instant::now();
+        let answer = bus
+            .call(self.leader, lane, COUNTED_SERVICE, body.into(), limit)
+            .await
+            .or(Err(Unanswered::Failed))?;
+        let [OUTDATED, current @ ..] = &answer[..] else { return Ok(answer) };
+        if let Some(leader) = self.leader.node {
+            fence_if_replaced(server, bus, leader).await.ok_or(Unanswered::Failed)?;
         }
-        Some(answer)
+        newest.store(u64::from_le_bytes(current.try_into().or(Err(Unanswered::Failed))?), Relaxed);
+        Err(if sent.elapsed() < PROMPT { Unanswered::OldCount } else { Unanswered::Failed })
     }
 }

@@ -25,7 +25,7 @@ use slotcast_shard::forwarding::outbound::{Message, Outbound};
 use slotcast_shard::forwarding::tag::QUESTIONS;
 use tokio::time::{Instant, sleep};
 
-use crate::node::errand_calls::{self, Call, PART_BYTES};
+use crate::node::errand_calls::{self, Call, PART_BYTES, Unanswered};
 use crate::node::hosted::Hosted;
 use crate::server::Server;
 
@@ -110,7 +110,7 @@ async fn carry(server: &Arc<Server>, bus: &Bus, shard: GroupId, outbound: Arc<Ou
         }
         let is_held = server.fence.holds(&server.context, server.context.clock.now());
         if let Some(leader) = leader.filter(|_| !is_held) {
-            for message in outbound.messages(server.fence.last_client()) {
+            for message in outbound.messages(&**server) {
                 let has_writes = message.numbers.first().is_some_and(|number| *number < QUESTIONS);
                 let is_counted = has_writes && view.topology.version >= version::FENCED_FORWARDING;
                 let absences = is_counted.then(|| (absences.load(Relaxed), &absences));
@@ -122,9 +122,16 @@ async fn carry(server: &Arc<Server>, bus: &Bus, shard: GroupId, outbound: Arc<Ou
             biased;
             () = poll_fn(|task| alarm.poll(look, task)), if outbound.is_busy() => {
                 look = Instant::now() + LOOK;
-                outbound.look(Instant::now(), server.context.config.live().cluster_park_timeout);
+                if leader.is_none() {
+                    outbound.begin_again();
+                }
+                outbound.look(Instant::now(), server.context.config.live().cluster_park_timeout, &**server);
             }
             Some((numbers, answer)) = calls.next() => {
+                if answer == Err(Unanswered::OldCount) {
+                    outbound.take_back(&numbers);
+                    continue;
+                }
                 let (outbound, answer) = (outbound.clone(), answer.unwrap_or_default());
                 // Relayed replies are copied for their connections.
                 let is_long = answer.len() > PART_BYTES || outbound.fetches_more_than(&numbers, PART_BYTES);

@@ -247,6 +247,11 @@ pub const SHARED_KEYSPACE_EVENTS: u16 = 7;
 /// A node can ask the others how they see it, and whether they can serve.
 pub const PEER_OPINIONS: u16 = 7;
 
+// Version 8: forwarded requests
+
+/// A leader tells why a write waits (`Outcome::NoRoom`, `Outcome::Queued`).
+pub const WAIT_REASONS: u16 = 8;
+
 /// For tests of upgrades: the version that a process is to understand at most, as one of an earlier release would.
 const LIMIT: &str = "SLOTCAST_VERSION";
 

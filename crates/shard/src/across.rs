@@ -208,7 +208,7 @@ impl Shard {
             let before = about.first_mut().and_then(|selected| begin_lookups(selected, command, occasion));
             match about.first_mut().zip(setting).filter(|_| command.runs_scripts()) {
                 Some((selected, setting)) => {
-                    self.run_across(((command, *args), selected), (setting, occasion), reply)
+                    self.run_across(nth, ((command, *args), selected), (setting, occasion), reply)
                 }
                 None => execute_across(command, &mut about, *args, reply),
             }

@@ -10,9 +10,9 @@
 //! `client-output-buffer-limit`, or after [`STALL_LIMIT`].
 
 pub(crate) mod batch;
+mod closed;
 mod closing;
 pub(crate) mod handshakes;
-mod holding;
 pub(crate) mod input;
 mod limits;
 pub mod listener;
@@ -43,7 +43,7 @@ use tokio::time::Sleep;
 use tracing::debug;
 
 use crate::server::connection::batch::Batch;
-use crate::server::connection::holding::Delay;
+use crate::server::connection::closed::Delay;
 use crate::server::connection::input::Input;
 use crate::server::connection::renaming::Renaming;
 use crate::server::connection::socket::Socket;
@@ -110,7 +110,7 @@ pub(crate) struct Connection {
     /// There may be whole requests in `input`.
     pub(super) runnable: bool,
     pub(super) closing: bool,
-    /// Whatever it still sends is ignored: its bytes are no request, or the node stops.
+    /// Whatever it still sends is ignored: its bytes are no request, its requests are dropped, or the node stops.
     refused: bool,
     /// Its client has closed it, or has been told to drop its cache.
     knows_of_close: bool,
@@ -144,7 +144,7 @@ enum TurnEnd {
     Wait(Pending),
     /// Its replies are kept until other nodes have had their say in them.
     Amend,
-    /// Its requests [may be too old](holding).
+    /// Its requests [may be too old](closed).
     Held,
     Close,
 }
@@ -218,9 +218,7 @@ impl Connection {
                     if shows_writes { self.note_any_write() } else { self.note_replies() }
                 }
                 Ok(TurnEnd::Amend) => {}
-                Ok(TurnEnd::Held) => {
-                    self.closing |= !Box::pin(self.delay.wait_out(&self.server, &self.socket)).await
-                }
+                Ok(TurnEnd::Held) => Box::pin(self.wait_out_hold()).await,
                 Ok(TurnEnd::Close) => break,
                 Err(error) => {
                     debug!(client = self.session.client.id, %error, "connection ends");
@@ -262,28 +260,35 @@ impl Connection {
     /// Takes requests in while their predecessors' replies wait. Ready: the connection is to close.
     #[cold]
     fn poll_read_ahead(&mut self, task: &mut TaskContext<'_>) -> Poll<io::Result<()>> {
-        SCRATCH.with_borrow_mut(|scratch| {
-            // A client that has not logged in gets no memory this way.
-            while self.session.login.is_authenticated() {
-                let (before, count) = (self.received(), ready!(self.poll_read(task, scratch))?);
-                // It may have shut only its sending half, and read all replies later.
-                if count == 0 {
-                    break;
-                }
-                match &mut self.renaming {
-                    Some(renaming) => renaming.received.append(&scratch.input[..count], 0),
-                    None => self.input.append(&scratch.input[..count], 0),
-                }
-                self.renaming.iter_mut().for_each(|renaming| renaming.is_due = true);
-                self.runnable = true;
-                if self.received() / PIPELINE_PROGRESS > before / PIPELINE_PROGRESS {
-                    self.session.client.stalled_since.store(self.server.context.clock.now(), Relaxed);
-                }
-                if self.exceeds_input_limit() {
-                    return Poll::Ready(Ok(()));
-                }
+        // A client that has not logged in gets no memory this way.
+        while self.session.login.is_authenticated() {
+            let before = self.received();
+            // It may have shut only its sending half, and read all replies later.
+            if ready!(self.poll_take_in(task))? == 0 {
+                break;
             }
-            Poll::Pending
+            if self.received() / PIPELINE_PROGRESS > before / PIPELINE_PROGRESS {
+                self.session.client.stalled_since.store(self.server.context.clock.now(), Relaxed);
+            }
+            if self.exceeds_input_limit() {
+                return Poll::Ready(Ok(()));
+            }
+        }
+        Poll::Pending
+    }
+
+    /// Reads requests for a later turn; how many bytes.
+    fn poll_take_in(&mut self, task: &mut TaskContext<'_>) -> Poll<io::Result<usize>> {
+        SCRATCH.with_borrow_mut(|scratch| {
+            let count = ready!(self.poll_read(task, scratch))?;
+            if let Some(renaming) = &mut self.renaming {
+                renaming.received.append(&scratch.input[..count], 0);
+                renaming.is_due |= count > 0;
+            } else {
+                self.input.append(&scratch.input[..count], 0);
+            }
+            self.runnable |= count > 0;
+            Poll::Ready(Ok(count))
         })
     }
 
@@ -509,20 +514,13 @@ impl Connection {
         let mut input = std::mem::take(&mut self.input);
         let (mut at, leader) = (0, self.deadlines.leader);
         let halt = loop {
-            let mut due = input.advance(at, &mut scratch.output);
+            let due = input.advance(at, &mut scratch.output);
             if let Some(pending) = Pending::unfinished(&mut input, due.start) {
                 at = due.start;
                 break Halt::Wait(pending);
             }
-            let is_alone = !self.recorded.is_split && self.delay.repeats_alone(&self.server, &self.socket);
-            if is_alone {
-                due.end = due.start + first_request(&input[due.clone()]).1;
-            }
             let (consumed, halt) = self.serve(&input[due.clone()], &mut scratch.output, &mut scratch.batch);
             at = due.start + consumed;
-            if is_alone && matches!(halt, Halt::Starved) {
-                break Halt::Full;
-            }
             if !matches!(halt, Halt::Starved) || at < due.end || !input.has_replies() {
                 break halt;
             }

@@ -46,7 +46,8 @@ impl Connection {
         if self.output.is_empty() && self.awaited_of_journal().is_none() {
             while sent < out.len() {
                 match self.socket.poll_write(task, &out[sent..]) {
-                    Poll::Ready(written) => sent += written?,
+                    Poll::Ready(Ok(written)) => sent += written,
+                    Poll::Ready(Err(error)) => return self.tolerate(error),
                     Poll::Pending => break,
                 }
             }
@@ -77,11 +78,16 @@ impl Connection {
         if self.output.is_empty() {
             return Poll::Ready(Ok(()));
         }
-        let client = &self.session.client;
         while self.sent < self.output.len() {
+            let client = &self.session.client;
             match self.socket.poll_write(task, &self.output[self.sent..]) {
-                Poll::Ready(written) => {
-                    let written = written?;
+                Poll::Ready(Err(error)) => {
+                    self.tolerate(error)?;
+                    self.session.client.stalled_since.store(0, Relaxed);
+                    self.stall = None;
+                    break;
+                }
+                Poll::Ready(Ok(written)) => {
                     self.server.context.metrics.output_bytes.add(written as u64);
                     self.sent += written;
                     client.stalled_since.store(0, Relaxed);
@@ -101,7 +107,7 @@ impl Connection {
                 }
             }
         }
-        client.unsent.store(0, Relaxed);
+        self.session.client.unsent.store(0, Relaxed);
         self.output = Vec::new();
         self.sent = 0;
         Poll::Ready(Ok(()))

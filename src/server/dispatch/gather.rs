@@ -201,7 +201,7 @@ impl<'a, 'd> Gather<'a, 'd> {
         for Draft { shard, steps, units, sharers, .. } in pieces {
             let is_quick = sharers.slow == 0 && !rules.times_all;
             let asker = Asker { is_quick, ..asker(session) };
-            run.pieces.push((shard.id, propose_as((session, asker), &shard, steps, units), sharers));
+            run.pieces.push((shard.id, propose_as((session, asker), &shard, steps, units, None), sharers));
         }
         run
     }
@@ -461,7 +461,7 @@ impl<'a, 'd> Gather<'a, 'd> {
         let memory = self.admission.script_memory(self.turn, self.session, shard, scripted.requests).ok()?;
         let mut job = self.jobs.job(self.turn, self.session, scripted, memory);
         if postpones {
-            let postponed = Postponed::new(self.jobs.caller(self.turn, self.session));
+            let postponed = Postponed::new(self.jobs.caller(self.turn, self.session), Vec::new());
             job.caller = postponed.caller();
             self.run.postponed.push((self.run.requests.len(), postponed));
         }

@@ -477,7 +477,7 @@ impl<'a> Dispatch<'a> {
             return Some(Step::Wait(Task::Aside(Box::new(job))));
         }
         let mark = client.out.len();
-        let in_place = InPlace { shard, scripted, memory };
+        let in_place = InPlace { shard, scripted, memory, messages: None };
         Some(match in_place.run(turn, client.session, router.leases(), executor, scripts, client.out) {
             Ok((_, index)) => {
                 if client.session.stamped {

@@ -11,6 +11,7 @@ use slotcast_wire::request::{Limits, Parsed, Request, RequestParser};
 use tokio::sync::oneshot;
 
 use crate::server::asker;
+use crate::server::script::caller::Postponed;
 
 /// The request at the start of `input`, which was parsed before, and its bytes.
 pub fn first_request(input: &[u8]) -> (OwnedArgs, usize) {
@@ -40,17 +41,21 @@ pub fn propose(
     steps: Vec<PieceStep>,
     units: Vec<u8>,
 ) -> oneshot::Receiver<PieceReply> {
-    propose_as((session, asker(session)), shard, steps, units)
+    propose_as((session, asker(session)), shard, steps, units, None)
 }
 
-/// The same on behalf of another asker than the session's own.
+/// The same on behalf of another asker than the session's own. `messages` are those of a transaction.
 pub fn propose_as(
     (session, asker): (&Session, Asker),
     shard: &Shard,
     steps: Vec<PieceStep>,
     units: Vec<u8>,
+    messages: Option<&Postponed>,
 ) -> oneshot::Receiver<PieceReply> {
-    let (reply, receiver) = ReturnAddress::here();
+    let (mut reply, receiver) = ReturnAddress::here();
+    if let Some(messages) = messages {
+        reply.caller = Some(messages.caller());
+    }
     let piece =
         Piece { asker, proto: session.proto, database: shard.keyspace.number, ..Piece::of(reply, steps) };
     match shard.proposer() {

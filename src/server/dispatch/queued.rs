@@ -22,6 +22,8 @@ use tokio::time::Instant;
 use crate::server::dispatch::routing::stale_maps::may_flush_too_little;
 use crate::server::dispatch::scripts::Scripted;
 use crate::server::dispatch::turn::Turn;
+use crate::server::script::caller::Postponed;
+use crate::server::script::messages::Numbered;
 
 /// A transaction that has been routed and admitted.
 pub struct Routed<'r> {
@@ -31,12 +33,14 @@ pub struct Routed<'r> {
     pub scripted: Scripted<'r>,
     /// The database of each data request, unless all are about the selected one.
     pub selections: Option<Vec<u32>>,
+    /// Its messages, if it has queued any. Its scripts then have to run for their caller.
+    pub messages: Option<&'r Postponed>,
 }
 
 impl Routed<'_> {
     /// Encodes the transaction as units of its shard's log.
     pub fn into_units(self, turn: &Turn<'_>, session: &Session) -> Result<Vec<u8>, CommandError> {
-        let Routed { shard, queued, scripted, selections } = self;
+        let Routed { shard, queued, scripted, selections, .. } = self;
         let Scripted { requests, watched, .. } = scripted;
         let permit = requests.iter().find_map(|(command, _)| session.permit(command));
         let watched = watched.unwrap_or_default();
@@ -133,6 +137,21 @@ pub fn opts_in(queued: &Queued) -> bool {
     requests.any(|(entry, args)| {
         entry.name == "client|caching" && args.as_args().at(2).eq_ignore_ascii_case(b"yes")
     })
+}
+
+/// The PUBLISH and SPUBLISH requests.
+pub fn queued_messages(queued: &Queued) -> Vec<Numbered> {
+    let mut messages = Vec::new();
+    let mut preceding = 0;
+    let requests = entries(queued).zip(&queued.requests).enumerate();
+    for (_, (entry, args)) in requests.filter(|(at, _)| !queued.denied.contains_key(at)) {
+        if entry.session.is_none() {
+            preceding += 1;
+        } else if matches!(entry.name, "publish" | "spublish") {
+            messages.push((preceding, args.clone()));
+        }
+    }
+    messages
 }
 
 /// The requests that are for a shard.

@@ -16,6 +16,7 @@ use tokio::sync::oneshot;
 use crate::server::admin::backup::Backup;
 use crate::server::dispatch::afar::Afar;
 use crate::server::memory::budget::Charge;
+use crate::server::script::caller::Postponed;
 use crate::server::wait::counting::Counting;
 use crate::server::wait::place::Place;
 
@@ -138,7 +139,7 @@ pub enum Task {
     /// At the standalone port: it takes more than one forwarded request.
     Afar(Afar),
     /// EXEC, where the transaction cannot execute at once.
-    Transaction(Box<(Queued, Plan, Option<Charge>)>),
+    Transaction(Box<Planned>),
     /// An element.
     Queue(Box<Place>),
     /// A leader's script that is to run on a thread of its own.
@@ -147,6 +148,16 @@ pub enum Task {
     Script(oneshot::Receiver<Answer>),
     /// SYNC: send the rest of this file, then close.
     Backup(Box<Backup>),
+}
+
+/// A transaction that its connection has to wait for.
+pub struct Planned {
+    pub queued: Queued,
+    pub plan: Plan,
+    /// Its messages, if it has queued any.
+    pub messages: Option<Postponed>,
+    /// The memory that it may take.
+    pub _charge: Option<Charge>,
 }
 
 /// How a transaction executes.

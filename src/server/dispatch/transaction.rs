@@ -30,16 +30,19 @@ use crate::server::dispatch::execution::watch::renew_absent;
 use crate::server::dispatch::logs::{pin_behind, pin_log, reads_logs, reads_only_versions};
 use crate::server::dispatch::other_nodes::involve_others;
 use crate::server::dispatch::queued::{
-    Routed, entries, has_doubtful_flush, on_keys, opts_in, selected_databases, walks_beyond,
+    Routed, entries, has_doubtful_flush, on_keys, opts_in, queued_messages, selected_databases, walks_beyond,
 };
+use crate::server::dispatch::requester::Requester;
 use crate::server::dispatch::routing::redirects::route_channels;
 use crate::server::dispatch::routing::stale_maps::FLUSH_AFTER_HANDOVER;
-use crate::server::dispatch::scripts::Scripted;
 use crate::server::dispatch::scripts::busy::{held_by_script, wait_for_renewal, wait_for_script};
 use crate::server::dispatch::scripts::in_place::{InPlace, Unfinished};
-use crate::server::dispatch::step::{Obstacle, Plan, Position, Refusal, Step, Task};
+use crate::server::dispatch::scripts::{Scripted, holding};
+use crate::server::dispatch::step::{Obstacle, Plan, Planned, Position, Refusal, Step, Task};
 use crate::server::dispatch::subscribing::{Listening, publish};
+use crate::server::dispatch::turn::Turn;
 use crate::server::recorder::{Ended, Sharers};
+use crate::server::script::caller::{Client, Postponed};
 
 /// A transaction's replies are written at once.
 const WAITS: CommandError =
@@ -88,7 +91,8 @@ impl Dispatch<'_> {
         session.tracking.caching |= session.tracking.scope == Scope::OptIn && opts_in(&queued);
         let data: Vec<Resolved<'_>> =
             on_keys(&queued).map(|(entry, args)| (entry.command, args.as_args())).collect();
-        let plan = match renewed.and_then(|()| self.plan(&queued, &data)) {
+        let messages = self.hold_messages(&queued, &data);
+        let plan = match renewed.and_then(|()| self.plan(&queued, &data, messages.as_ref())) {
             Ok(plan) => plan,
             Err(Step::Wait(Task::Script(answer))) => Plan::Script(answer),
             Err(step @ Step::Retry(_)) => {
@@ -97,15 +101,31 @@ impl Dispatch<'_> {
             }
             Err(step) => return step,
         };
-        Step::Wait(Task::Transaction(Box::new((queued, plan, self.admission.take_charge(&self.turn)))))
+        let _charge = self.admission.take_charge(&self.turn);
+        Step::Wait(Task::Transaction(Box::new(Planned { queued, plan, messages, _charge })))
+    }
+
+    /// Copies a transaction's messages, if they may outlast its connection's wait or have those of scripts between them.
+    fn hold_messages(&self, queued: &Queued, data: &[Resolved<'_>]) -> Option<Postponed> {
+        let needs_hold = |(command, _): &Resolved<'_>| self.turn.view.is_some() || command.runs_scripts();
+        if queued.requests.len() == data.len() || !data.iter().any(needs_hold) {
+            return None;
+        }
+        let messages = Some(queued_messages(queued)).filter(|messages| !messages.is_empty())?;
+        Some(Postponed::new(&Client::shared(self.turn.server, self.client.session), messages))
     }
 
     /// Routes and admits a transaction, and decides where it executes. `Err(Step::Done)` means that it is answered already.
-    fn plan(&mut self, queued: &Queued, data: &[Resolved<'_>]) -> Result<Plan, Step> {
+    fn plan(
+        &mut self,
+        queued: &Queued,
+        data: &[Resolved<'_>],
+        messages: Option<&Postponed>,
+    ) -> Result<Plan, Step> {
         let Self { turn, client, router, admission, recorder, .. } = self;
         let routed = router.shard_of_all(turn, client.session, queued, data);
         let (Some(shard), slot) = routed.map_err(|refusal| client.refuse(refusal))? else {
-            self.put_together(queued, &[], Some(&[]), &Times::default());
+            self.put_together(queued, messages, &[], Some(&[]), &Times::default());
             return Err(Step::Done);
         };
         let selections = selected_databases(turn, client.session, queued);
@@ -128,7 +148,7 @@ impl Dispatch<'_> {
         let is_forwarded =
             turn.is_standalone() && (has_scripts || selections.is_some() || shard.outbound.is_relayed);
         let is_query = is_forwarded && !writes && shard.outbound.sends_queries(asker(client.session));
-        let routed = Routed { shard, queued, scripted, selections };
+        let routed = Routed { shard, queued, scripted, selections, messages };
         if is_query || walks_beyond(turn, client.session, shard, data) {
             return self.plan_job(routed);
         }
@@ -154,10 +174,10 @@ impl Dispatch<'_> {
     /// Makes a transaction a job for its shard's leader.
     fn plan_job(&mut self, routed: Routed<'_>) -> Result<Plan, Step> {
         let Self { turn, client, admission, scripts, .. } = self;
-        let Routed { shard, queued, scripted, selections } = routed;
+        let Routed { shard, queued, scripted, selections, messages } = routed;
         let memory =
             admission.script_memory(turn, client.session, shard, scripted.requests).map_err(Step::Retry)?;
-        let mut job = scripts.job(turn, client.session, scripted, memory);
+        let mut job = holding(messages, scripts.job(turn, client.session, scripted, memory));
         if let Some(requests) = selections {
             job.databases = Some(Databases {
                 requests,
@@ -185,7 +205,7 @@ impl Dispatch<'_> {
     /// Executes a single node's transaction, or one that only reads. Returns a plan if its scripts turn out to need the leader.
     fn execute_here(&mut self, routed: Routed<'_>) -> Result<Plan, Step> {
         let Self { turn, client, router, admission, scripts, executor, .. } = self;
-        let Routed { shard, queued, scripted, .. } = routed;
+        let Routed { shard, queued, scripted, messages, .. } = routed;
         let data = scripted.requests;
         let watched = scripted.watched.unwrap_or_default();
         let has_scripts = data.iter().any(|(command, _)| command.runs_scripts());
@@ -204,7 +224,7 @@ impl Dispatch<'_> {
         let ends = if routed.selections.is_some() {
             executor.transaction_across(turn, client.session, &routed, memory, &mut stopwatch, &mut bytes)
         } else if has_scripts {
-            let in_place = InPlace { shard, scripted, memory };
+            let in_place = InPlace { shard, scripted, memory, messages };
             match in_place.run(turn, client.session, router.leases(), executor, scripts, &mut bytes) {
                 Ok((ends, _)) => Ok(ends),
                 Err(Unfinished::Step(step)) => return Err(step),
@@ -233,12 +253,19 @@ impl Dispatch<'_> {
         if let Some(pinned) = client.session.pinned_log.as_mut().filter(|_| reads_only_versions(queued)) {
             pin_behind(pinned);
         }
-        self.put_together(queued, &bytes, ends.as_deref(), &stopwatch.stop().unwrap_or_default());
+        self.put_together(queued, messages, &bytes, ends.as_deref(), &stopwatch.stop().unwrap_or_default());
         Err(Step::Done)
     }
 
     /// Writes EXEC's reply. `bytes` holds the data requests' replies, which end at `ends`; that is `None` if a watched key had changed.
-    pub fn put_together(&mut self, queued: &Queued, bytes: &[u8], ends: Option<&[usize]>, times: &Times) {
+    pub fn put_together(
+        &mut self,
+        queued: &Queued,
+        messages: Option<&Postponed>,
+        bytes: &[u8],
+        ends: Option<&[usize]>,
+        times: &Times,
+    ) {
         let Self { turn, client, recorder, .. } = self;
         let Some(ends) = ends else {
             client.session.journaled.depend_on_all(&turn.server.journal);
@@ -249,6 +276,7 @@ impl Dispatch<'_> {
         client.reply().array(queued.requests.len());
         let mut replies = ends.iter().scan(0, |start, end| bytes.get(std::mem::replace(start, *end)..*end));
         let sharers = on_keys(queued).fold(Sharers::default(), |sharers, (entry, _)| sharers.and(entry));
+        let mut of_scripts = messages.map(Postponed::take_over).unwrap_or_default().into_iter().peekable();
         let mut nth = 0;
         let weight = pace::pick();
         for (at, (entry, args)) in entries(queued).zip(&queued.requests).enumerate() {
@@ -262,24 +290,16 @@ impl Dispatch<'_> {
                     }
                     client.out.extend_from_slice(replies.next().unwrap_or_default());
                     took = sharers.time_of(times, nth, entry);
+                    while let Some((_, message)) = of_scripts.next_if(|(script, _)| *script <= nth) {
+                        Client::borrowed(turn.server, client.session).publish_now(message.as_args());
+                    }
                     nth += 1;
                 }
                 Some(run) => {
                     let begun = Instant::now();
                     let mut reply = Reply::new(client.out, client.session.proto);
-                    match run(client.session, &turn.server.context, args.as_args(), &mut reply) {
-                        Ok(Verdict::Publish { sharded }) => publish(turn, client, sharded, args.as_args()),
-                        Ok(Verdict::Replied | Verdict::Tracking | Verdict::Close) => {}
-                        Ok(Verdict::Plan(run)) => run.answer(&Default::default(), &mut reply),
-                        // WAITAOF. As in Redis it does not wait, and says that the disk lacks the last write.
-                        Ok(Verdict::Wait(_)) if turn.view.is_none() => {
-                            reply.array(2);
-                            reply.integer(0);
-                            reply.integer(0);
-                        }
-                        Ok(_) => drop(client.error(&WAITS)),
-                        Err(error) => drop(client.error(&error)),
-                    }
+                    let verdict = run(client.session, &turn.server.context, args.as_args(), &mut reply);
+                    carry_out_at_once(turn, client, verdict, args.as_args());
                     involve_others(turn, client, entry, args.as_args(), mark);
                     took = Some(begun.elapsed());
                 }
@@ -298,5 +318,28 @@ impl Dispatch<'_> {
         // EXEC itself is still to be shown.
         recorder.recorded.is_shown = false;
         before.follow(turn, client);
+    }
+}
+
+/// Does what a transaction's session command has left to the server. Nothing can be waited for there.
+fn carry_out_at_once(
+    turn: &Turn<'_>,
+    client: &mut Requester<'_>,
+    verdict: Result<Verdict, CommandError>,
+    args: Args<'_>,
+) {
+    match verdict {
+        Ok(Verdict::Publish { sharded }) => publish(turn, client, sharded, args),
+        Ok(Verdict::Replied | Verdict::Tracking | Verdict::Close) => {}
+        Ok(Verdict::Plan(run)) => run.answer(&Default::default(), &mut client.reply()),
+        // WAITAOF. As in Redis it does not wait, and says that the disk lacks the last write.
+        Ok(Verdict::Wait(_)) if turn.view.is_none() => {
+            let mut reply = client.reply();
+            reply.array(2);
+            reply.integer(0);
+            reply.integer(0);
+        }
+        Ok(_) => drop(client.error(&WAITS)),
+        Err(error) => drop(client.error(&error)),
     }
 }

@@ -4,8 +4,10 @@
 //! counted.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
+use slotcast_base::version;
 use slotcast_command::error::CommandError;
 use slotcast_event_loop::class::Class;
 use slotcast_event_loop::{spawn, spawn_joined};
@@ -39,12 +41,17 @@ use crate::server::forwarded::limits::patience;
 use crate::server::memory::budget::Charge;
 use crate::server::script::attendant::{Attendant, failed};
 
+/// A batch waits here for room for so long. Then its sender is asked, which knows whether its client is still there.
+const ROOM_WAIT: Duration = Duration::from_millis(50);
+
 /// How far a batch has come.
 enum Taken {
     /// It is answered so.
     Over(Bytes),
-    /// It waits for a script, or for room.
+    /// It waits for a script.
     Waits,
+    /// It waits for memory or disk space.
+    LacksRoom,
     /// Its admission needs a lock that is taken.
     Parks(TakenLock),
     /// It is on its way through the log; with what would run it aside, if it begins with a script, and the memory that it may take.
@@ -59,6 +66,8 @@ pub async fn take(
     errands: &[Errand<'_>],
 ) -> Option<Vec<Bytes>> {
     let until = Instant::now() + patience(message.len());
+    // A long message is costly to send again.
+    let room_until = until - patience(0) + ROOM_WAIT;
     // Measuring takes slots' locks and may search a large document, which must not hold up the bus.
     let measures = server.limits_memory(&server.context.config.live()) && has_allocations(message);
     // A relayed write is admitted only here, and that may lock its slots too.
@@ -77,6 +86,7 @@ pub async fn take(
         drop(head.take());
         match &taken[..] {
             [Taken::Waits] if Instant::now() < until => server.scripts.released().await,
+            [Taken::LacksRoom] if Instant::now() < room_until => server.room_changed().await,
             [Taken::Parks(lock)] if Instant::now() < until => {
                 head = timeout_at(until, lock.wait()).await.ok()
             }
@@ -90,6 +100,7 @@ pub async fn take(
         outcomes.push(match taken {
             Taken::Over(outcome) => outcome,
             Taken::Waits | Taken::Parks(_) => Outcome::Running.bytes().into(),
+            Taken::LacksRoom => Outcome::NoRoom.bytes().into(),
             Taken::Submitted(tag, mut answer, script, _charge) => {
                 match (timeout_at(until, &mut answer).await, script) {
                     (Ok(Ok(PieceReply::Aside)), Some(script)) => {
@@ -98,17 +109,29 @@ pub async fn take(
                             false => Outcome::Running.bytes().into(),
                         }
                     }
+                    // An earlier copy is in the entry that is being made.
+                    (Ok(Ok(PieceReply::Nothing)), _) if !shard.marks.lock().has(tag.id()) => queued(shard),
                     (Ok(Ok(PieceReply::Applied { .. } | PieceReply::Nothing)), _) => afterwards(shard, &tag),
                     (Err(_), Some(script)) => {
                         spawn(Class::Control, run_aside_later(server.clone(), tag, answer, *script));
-                        Outcome::Again.bytes().into()
+                        queued(shard)
                     }
+                    (Err(_), None) => queued(shard),
                     _ => Outcome::Again.bytes().into(),
                 }
             }
         });
     }
     Some(outcomes)
+}
+
+fn tells_reasons(shard: &Shard) -> bool {
+    shard.proposer().is_some_and(|proposer| proposer.version() >= version::WAIT_REASONS)
+}
+
+/// The outcome of a batch that is still on its way through the log.
+fn queued(shard: &Shard) -> Bytes {
+    if tells_reasons(shard) { Outcome::Queued } else { Outcome::Again }.bytes().into()
 }
 
 /// The outcome of a tag that has been executed.
@@ -198,6 +221,9 @@ fn submit(server: &Arc<Server>, shard: &Arc<Shard>, message: &[u8], measures: bo
             Ok((steps, units)) => tagged(tag, steps, units),
             Err(Refusal::Lasting(error)) if write.may_fail => failed(tag, Some(&error)),
             Err(Refusal::Passing(Obstacle::Lock(taken))) => return Taken::Parks(taken),
+            Err(Refusal::Passing(Obstacle::Room)) if tells_reasons(shard) => {
+                return Taken::LacksRoom;
+            }
             Err(_) => return Taken::Waits,
         };
         let asker = Asker { tracking: write.is_tracked, ..Asker::default() };

@@ -6,17 +6,18 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::future::{join_all, try_join_all};
 use slotcast_base::id::GroupId;
 use slotcast_command::error::CommandError;
 use slotcast_command::script::run::{Memory, killed};
 use slotcast_event_loop::class::Class;
-use slotcast_event_loop::spawn_joined;
+use slotcast_event_loop::{spawn, spawn_joined};
 use slotcast_keyspace::Keyspace;
 use slotcast_lua::sources::Sha;
 use slotcast_session::users::login::Login;
 use slotcast_shard::Shard;
 use slotcast_shard::asker::{Asker, PieceReply};
+use slotcast_shard::forwarding::outbound::LATE_PATIENCE;
 use slotcast_shard::forwarding::outcome::Told;
 use slotcast_shard::forwarding::tag::Tag;
 use slotcast_shard::log::mailbox::ReturnAddress;
@@ -63,6 +64,32 @@ enum Committed {
     None,
     /// Some of them, or nobody knows.
     Perhaps,
+}
+
+/// The answers to a script's entries.
+#[derive(Default)]
+struct Entries {
+    /// Of those that have been applied.
+    indexes: BTreeMap<GroupId, u64>,
+    /// What will tell of those with effects that were not answered in time.
+    late: Vec<oneshot::Receiver<PieceReply>>,
+}
+
+/// The index of a script's entry, if it counts.
+fn index_of(answer: &PieceReply) -> Option<u64> {
+    match answer {
+        PieceReply::Applied { index, refused, .. } if refused.is_empty() => Some(*index),
+        _ => None,
+    }
+}
+
+/// Sends the messages of a script whose client was told that nobody knows, if its `late` entries count after all.
+async fn publish_if_committed(job: Job, answer: Answer, late: Vec<oneshot::Receiver<PieceReply>>) {
+    if let Ok(Ok(answers)) = timeout(LATE_PATIENCE, try_join_all(late)).await
+        && answers.iter().all(|answer| index_of(answer).is_some())
+    {
+        job.answer(answer, &mut Vec::new());
+    }
 }
 
 /// Who runs a script, and for whom.
@@ -123,17 +150,31 @@ impl Attendant {
 
     /// The answer to a piece, if one comes in time.
     pub async fn submit(&self, shard: &Shard, steps: Vec<PieceStep>, units: Vec<u8>) -> Option<PieceReply> {
-        let Some(proposer) = shard.proposer() else { return Some(PieceReply::NotLeader) };
-        let ((reply, answer), limit) = (ReturnAddress::here(), outcome_timeout(units.len()));
+        let limit = outcome_timeout(units.len());
+        timeout(limit, self.hand_over(shard, steps, units).await).await.ok()?.ok()
+    }
+
+    /// Gives a piece to its shard's proposer; what brings the answer.
+    async fn hand_over(
+        &self,
+        shard: &Shard,
+        steps: Vec<PieceStep>,
+        units: Vec<u8>,
+    ) -> oneshot::Receiver<PieceReply> {
+        let (reply, answer) = ReturnAddress::here();
+        let Some(proposer) = shard.proposer() else {
+            reply.send(PieceReply::NotLeader);
+            return answer;
+        };
         let is_long = units.len() > PART_BYTES;
         let pieces = vec![(Piece { asker: self.asker, proto: self.proto, ..Piece::of(reply, steps) }, units)];
         // A long one is cut into parts, which heartbeats must not wait for.
         if is_long {
-            self.server.workers.call(move || proposer.submit_all(pieces)).await?;
+            self.server.workers.call(move || proposer.submit_all(pieces)).await;
         } else {
             proposer.submit_all(pieces);
         }
-        timeout(limit, answer).await.ok()?.ok()
+        answer
     }
 
     /// Submits a piece that changes nothing, and takes it for refused if its replica closes meanwhile, as that of a merged shard does.
@@ -357,8 +398,12 @@ impl Attendant {
         answer: Box<Answer>,
         entries: Vec<Proposed>,
     ) -> Result<(Replies, Written), Committed> {
-        let (committed, indexes) = self.commit(&aside, entries).await;
+        let count = entries.len();
+        let (committed, Entries { indexes, late }) = self.commit(&aside, entries).await;
         if committed != Committed::All {
+            if indexes.len() + late.len() == count {
+                spawn(Class::Apply, publish_if_committed(aside.job.clone(), *answer, late));
+            }
             return Err(committed);
         }
         let (home, mut bytes) = (aside.home().and_then(|home| indexes.get_key_value(&home.id)), Vec::new());
@@ -367,11 +412,11 @@ impl Attendant {
         Ok(((bytes, transaction), written))
     }
 
-    /// Proposes a script's entries; their indexes. Those that only have a condition go first, so that nothing is written for a script
+    /// Proposes a script's entries. Those that only have a condition go first, so that nothing is written for a script
     /// that has to run again.
-    async fn commit(&self, aside: &Aside, entries: Vec<Proposed>) -> (Committed, BTreeMap<GroupId, u64>) {
+    async fn commit(&self, aside: &Aside, entries: Vec<Proposed>) -> (Committed, Entries) {
         let (writes, reads): (Vec<_>, Vec<_>) = entries.into_iter().partition(|entry| entry.has_effects);
-        let mut indexes = BTreeMap::new();
+        let mut answers = Entries::default();
         // One entry must not count while another is void. So handovers and migrations are kept out, shard by shard in ascending order,
         // and what was under way when its slots were reserved is waited for.
         let several = if writes.len() > 1 { &writes[..] } else { &[] };
@@ -383,32 +428,33 @@ impl Attendant {
         let will_count = |entry: &Proposed| entry.is_fulfilled() && entry.shard.is_leased(Instant::now());
         let is_overtaken = !several.is_empty()
             && (self.catch_up(aside, false).await.is_none() || !several.iter().all(will_count));
-        if is_overtaken || self.propose_each(reads, &mut indexes).await != Committed::All {
-            return (Committed::None, indexes);
+        if is_overtaken || self.propose_each(reads, &mut answers).await != Committed::All {
+            return (Committed::None, answers);
         }
-        (self.propose_each(writes, &mut indexes).await, indexes)
+        (self.propose_each(writes, &mut answers).await, answers)
     }
 
-    async fn propose_each(&self, entries: Vec<Proposed>, indexes: &mut BTreeMap<GroupId, u64>) -> Committed {
+    async fn propose_each(&self, entries: Vec<Proposed>, answers: &mut Entries) -> Committed {
         let one = async |Proposed { shard, condition, units, has_effects }| {
             let effects = has_effects.then_some(PieceStep::Logged);
             let steps = [PieceStep::Condition(condition)].into_iter().chain(effects).collect();
-            let answer = if has_effects {
-                self.submit(&shard, steps, units).await
-            } else {
-                self.submit_check(&shard, steps, units).await
-            };
-            (shard.id, answer)
+            if !has_effects {
+                return (shard.id, self.submit_check(&shard, steps, units).await, None);
+            }
+            let limit = outcome_timeout(units.len());
+            let mut pending = self.hand_over(&shard, steps, units).await;
+            match timeout(limit, &mut pending).await {
+                Ok(answer) => (shard.id, answer.ok(), None),
+                Err(_) => (shard.id, None, Some(pending)),
+            }
         };
-        let each =
-            join_all(entries.into_iter().map(one)).await.into_iter().map(|(shard, answer)| match answer {
-                Some(PieceReply::Applied { index, refused, .. }) if refused.is_empty() => {
-                    indexes.insert(shard, index);
-                    Committed::All
-                }
-                Some(_) => Committed::None,
-                _ => Committed::Perhaps,
-            });
+        let each = join_all(entries.into_iter().map(one)).await.into_iter().map(|(shard, answer, late)| {
+            answers.late.extend(late);
+            let Some(answer) = answer else { return Committed::Perhaps };
+            let Some(index) = index_of(&answer) else { return Committed::None };
+            answers.indexes.insert(shard, index);
+            Committed::All
+        });
         each.reduce(|one, other| if one == other { one } else { Committed::Perhaps })
             .unwrap_or(Committed::All)
     }

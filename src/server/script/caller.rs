@@ -30,14 +30,15 @@ use slotcast_wire::slot::slot_of;
 use crate::server::memory::fit::Fit;
 use crate::server::push::amendments::Amendment;
 use crate::server::rewriting::rewritten;
+use crate::server::script::messages::{HeldMessages, Numbered};
 use crate::server::{SINGLE, Server};
 
 /// Borrows both for a script that runs at once, and owns them for one that runs later.
 pub struct Client<N, S> {
     server: N,
     session: S,
-    /// Its script's messages, for as long as they are [postponed](Postponed).
-    postponed: Mutex<Option<Vec<OwnedArgs>>>,
+    /// Its request's messages, for as long as they are [postponed](Postponed).
+    postponed: Mutex<HeldMessages>,
 }
 
 /// A client that can wait, and go to another thread.
@@ -46,7 +47,7 @@ pub type SharedClient = Arc<Client<Arc<Server>, Arc<Session>>>;
 impl<'a> Client<&'a Server, &'a Session> {
     /// For a script that runs at once.
     pub fn borrowed(server: &'a Server, session: &'a Session) -> Self {
-        Client { server, session, postponed: Mutex::new(None) }
+        Client { server, session, postponed: Mutex::default() }
     }
 }
 
@@ -54,37 +55,42 @@ impl Client<Arc<Server>, Arc<Session>> {
     /// For scripts that run later.
     pub fn shared(server: &Arc<Server>, session: &Session) -> SharedClient {
         let session = Arc::new(session.of_script());
-        Arc::new(Client { server: server.clone(), session, postponed: Mutex::new(None) })
+        Arc::new(Client { server: server.clone(), session, postponed: Mutex::default() })
     }
 }
 
-/// Keeps the messages of one script back until it is dropped, so that they follow those of its connection's earlier requests. They
-/// belong to writes that count, so they also leave when the connection closes, or the fence ends its wait.
+/// A connection's hold on the [messages](crate::server::script::messages) of one script or transaction. It ends when this is dropped.
 pub struct Postponed(SharedClient);
 
 impl Postponed {
-    /// For one more script of a client.
-    pub fn new(client: &SharedClient) -> Postponed {
+    /// For one more request of a client. `queued`: the messages of a transaction itself.
+    pub fn new(client: &SharedClient, queued: Vec<Numbered>) -> Postponed {
         Postponed(Arc::new(Client {
             server: client.server.clone(),
             session: client.session.clone(),
-            postponed: Mutex::new(Some(Vec::new())),
+            postponed: Mutex::new(HeldMessages::awaited(queued)),
         }))
     }
 
-    /// Whom the script has to run for.
+    /// Whom the request has to run for.
     pub fn caller(&self) -> SharedClient {
         self.0.clone()
+    }
+
+    /// The same for a request that runs at once.
+    pub fn as_caller(&self) -> &dyn Caller {
+        &*self.0
+    }
+
+    /// Leaves a transaction's messages to its connection, which has the queued ones. Returns those of its scripts.
+    pub fn take_over(&self) -> Vec<Numbered> {
+        std::mem::take(&mut *self.0.postponed.lock()).of_scripts
     }
 }
 
 impl Drop for Postponed {
     fn drop(&mut self) {
-        // The lock is kept, or a script that is applied just now could overtake its own messages.
-        let mut postponed = self.0.postponed.lock();
-        for message in postponed.take().unwrap_or_default() {
-            self.0.publish_now(message.as_args());
-        }
+        self.0.release(|held| held.is_awaited = false);
     }
 }
 
@@ -104,7 +110,18 @@ fn entry(args: Args<'_>, unknown: CommandError) -> Result<&'static Entry, Comman
 }
 
 impl<N: Borrow<Server>, S: Borrow<Session>> Client<N, S> {
-    fn publish_now(&self, args: Args<'_>) {
+    /// Sends the messages that a change lets go.
+    fn release(&self, change: impl FnOnce(&mut HeldMessages)) {
+        // The lock is kept, or a script that is applied just now could overtake its own messages.
+        let mut held = self.postponed.lock();
+        change(&mut held);
+        for (_, message) in held.take_due() {
+            self.publish_now(message.as_args());
+        }
+    }
+
+    /// Sends a message for which no reply counts the receivers.
+    pub fn publish_now(&self, args: Args<'_>) {
         let (server, sharded) = (self.server.borrow(), args.name().eq_ignore_ascii_case(b"spublish"));
         let (session, message) =
             (self.session.borrow(), Message { sharded, channel: args.at(1), payload: args.at(2) });
@@ -238,15 +255,22 @@ impl<N: Borrow<Server>, S: Borrow<Session>> Caller for Client<N, S> {
         server.fit(owner.unwrap_or(SINGLE), allocation) < Fit::Outdated
     }
 
-    fn publish(&self, args: Args<'_>) {
-        let mut postponed = self.postponed.lock();
-        match &mut *postponed {
-            Some(messages) => messages.push(args.into()),
-            None => {
-                drop(postponed);
-                self.publish_now(args);
-            }
+    fn publish(&self, nth: usize, args: Args<'_>) {
+        let mut held = self.postponed.lock();
+        if held.is_holding() {
+            held.of_scripts.push((nth, args.into()));
+        } else {
+            drop(held);
+            self.publish_now(args);
         }
+    }
+
+    fn note_commit(&self) {
+        self.release(|held| held.is_uncommitted = false);
+    }
+
+    fn postponed_bytes(&self) -> usize {
+        self.postponed.lock().bytes()
     }
 
     fn recall(&self, sha: &[u8]) -> Option<(Sha, Arc<[u8]>)> {

@@ -3,5 +3,6 @@
 pub(crate) mod attendant;
 pub(crate) mod caller;
 pub(crate) mod long;
+pub(crate) mod messages;
 pub(crate) mod spared;
 mod texts;

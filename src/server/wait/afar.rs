@@ -15,6 +15,7 @@ use slotcast_wire::args::OwnedArgs;
 use slotcast_wire::reply::{Proto, Reply};
 use slotcast_wire::slot::{SLOTS, slot_of};
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 
 use crate::server::connection::Connection;
 use crate::server::dispatch::afar::Afar;
@@ -129,7 +130,11 @@ impl Connection {
             let ask = |(shard, _): &(Arc<Shard>, _)| {
                 propose(&self.session, shard, vec![PieceStep::Logged], shard.unit_of(request.encoded()))
             };
-            for ((shard, _), answer) in holders.iter().zip(join_all(holders.iter().map(ask)).await) {
+            let asked = join_all(holders.iter().map(ask));
+            let Some(answers) = self.await_outcome(asked, Instant::now(), 0).await else {
+                return Ok(uncertain());
+            };
+            for ((shard, _), answer) in holders.iter().zip(answers) {
                 match answer {
                     Ok(PieceReply::Applied { bytes, index, .. }) => {
                         self.note_write(shard.id, index);
@@ -147,7 +152,7 @@ impl Connection {
                 return Err(Deferred::unrouted());
             }
             holders = loop {
-                if !self.park().await {
+                if !self.park().await || self.close_if_abandoned() {
                     return Ok(uncertain());
                 }
                 match self.holders(|_, _| true) {

@@ -14,7 +14,7 @@ use slotcast_shard::asker::PieceReply;
 use slotcast_shard::blocking::waiters::Waiter;
 use slotcast_wire::reply::Reply;
 use slotcast_wire::slot::slot_of;
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep_until};
 
 use crate::server::connection::Connection;
 use crate::server::dispatch::routing::leases::is_fresh;
@@ -37,22 +37,22 @@ impl Connection {
         loop {
             let (shard, waiter) = (place.shard.clone(), place.waiter.clone());
             if let Some(answer) = &mut place.answer {
-                let answer = timeout(self.outcome_limit(0), answer).await;
+                let answer = self.await_outcome(answer, Instant::now(), 0).await;
                 place.answer = None;
                 match answer {
-                    Ok(Ok(PieceReply::Nothing)) => place.go_on(),
+                    Some(Ok(PieceReply::Nothing)) => place.go_on(),
                     // A relayed request is answered like one that does not wait.
-                    Ok(Ok(PieceReply::Applied { bytes, .. }))
+                    Some(Ok(PieceReply::Applied { bytes, .. }))
                         if place.ticket.is_some() && is_null(&bytes) =>
                     {
                         place.go_on()
                     }
-                    Ok(Ok(PieceReply::Applied { bytes, index, .. })) => {
+                    Some(Ok(PieceReply::Applied { bytes, index, .. })) => {
                         place.end();
                         return self.take_element(place, &bytes, index);
                     }
-                    Ok(Ok(_)) => return self.route_again(place, length),
-                    Ok(Err(_)) | Err(_) => {
+                    Some(Ok(_)) => return self.route_again(place, length),
+                    Some(Err(_)) | None => {
                         Reply::new(&mut self.output, self.session.proto).error(UNCERTAIN);
                         return Deferred::Answered;
                     }
@@ -65,6 +65,7 @@ impl Connection {
                 if place.asks.is_empty() && !place.must_look {
                     // Nobody has refused it, so what it has waited for a leader doesn't count the next time.
                     self.deadlines.leader = None;
+                    place.has_waited = true;
                 }
                 tokio::select! {
                     biased;
@@ -136,7 +137,10 @@ impl Connection {
             // It would be routed to the same replica.
             End::Stalled if self.may_read_stale(shard, waiter) => return Deferred::Close,
             End::Rerouted | End::Stalled | End::UsersChanged | End::Stopping => return Deferred::Again,
-            End::Gone => return Deferred::Close,
+            End::Gone => {
+                self.close_if_abandoned();
+                return Deferred::Close;
+            }
         }
         Deferred::Answered
     }
@@ -232,7 +236,10 @@ impl Connection {
 
     /// Answers with the element, or puts it back if the client has gone or lost the right meanwhile.
     fn take_element(&mut self, place: &Place, bytes: &[u8], index: u64) -> Deferred {
-        if !self.is_admitted(place) || self.session.client.is_killed() || self.socket.is_abandoned() {
+        if !self.is_admitted(place)
+            || self.session.client.is_killed()
+            || self.has_given_up_pop(place.has_waited)
+        {
             put_back(&self.server, place, bytes);
             return Deferred::Close;
         }
@@ -250,7 +257,8 @@ impl Connection {
             place.answer = place.asks.recv().await;
         }
         if let Some(answer) = place.answer.take()
-            && let Ok(Ok(PieceReply::Applied { bytes, .. })) = timeout(self.outcome_limit(0), answer).await
+            && let Some(Ok(PieceReply::Applied { bytes, .. })) =
+                self.await_outcome(answer, Instant::now(), 0).await
         {
             put_back(&self.server, place, &bytes);
         }

@@ -60,12 +60,11 @@ impl Connection {
     pub(crate) fn poll_journal(&mut self, task: &mut TaskContext<'_>) -> Poll<()> {
         let Some(awaited) = self.awaited_of_journal() else { return Poll::Ready(()) };
         // Clients that time out and connect again would use up `maxclients`.
-        let client = &self.session.client;
         if self.server.journal.lags(awaited.0, HUNG_SECONDS)
-            && !client.is_killed()
-            && self.socket.is_abandoned()
+            && !self.session.client.is_killed()
+            && self.close_if_abandoned()
         {
-            client.kill();
+            self.session.client.kill();
         }
         let journaled = &mut self.session.journaled;
         if !std::mem::replace(&mut journaled.has_yielded, true) {

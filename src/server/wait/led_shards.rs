@@ -76,7 +76,7 @@ impl Connection {
                     }
                 }
                 // A leadership has moved, or slots are about to. Flushing the others twice does no harm.
-                if !self.park().await {
+                if !self.park().await || self.close_if_abandoned() {
                     return false;
                 }
             }

@@ -197,7 +197,7 @@ impl Connection {
             let obstacle = match self.dispatching(|dispatch| dispatch.transaction(batch)) {
                 Step::Retry(obstacle) => obstacle,
                 Step::Wait(Task::Transaction(mut planned)) => {
-                    match self.execute(&mut planned.0, &mut planned.1, &mut None).await {
+                    match self.execute(&mut planned, &mut None).await {
                         Deferred::Answered => break,
                         _ => Obstacle::Leader,
                     }

@@ -126,10 +126,35 @@ pub struct Conduct {
     pub is_blocked: bool,
     /// The wait may be ended from outside at any moment, since nothing can be on its way to the client.
     pub may_be_dropped: bool,
-    /// Its connection has a part of its effects to see to, so a client that is killed is closed only behind it, unless it is fenced.
+    /// Its connection has a part of its effects to see to, so a client that is killed is closed only behind it, unless it is fenced
+    /// or has closed.
     pub is_finished_first: bool,
     /// The wait is the request's execution, and counts as its time.
     pub is_work: bool,
+}
+
+impl Obstacle {
+    /// How a connection behaves while it waits for this.
+    pub fn conduct(&self) -> Conduct {
+        let held = Conduct::default();
+        match self {
+            Obstacle::Lease(_)
+            | Obstacle::ReadIndex(_)
+            | Obstacle::Fills(_)
+            | Obstacle::Lock(_)
+            | Obstacle::Turn => held,
+            // It is short, and each push would begin it anew.
+            Obstacle::Rejection => Conduct { may_be_dropped: true, ..held },
+            Obstacle::Leader
+            | Obstacle::Journal
+            | Obstacle::Layout
+            | Obstacle::Mirror(_)
+            | Obstacle::Move
+            | Obstacle::Pause
+            | Obstacle::Room
+            | Obstacle::Script => Conduct { lets_pushes_pass: true, may_be_dropped: true, ..held },
+        }
+    }
 }
 
 impl Awaited {
@@ -142,25 +167,7 @@ impl Awaited {
             Awaited::Run(run) => {
                 return Conduct { has_begun: true, is_finished_first: !run.postponed.is_empty(), ..held };
             }
-            Awaited::Obstacle(
-                Obstacle::Lease(_)
-                | Obstacle::ReadIndex(_)
-                | Obstacle::Fills(_)
-                | Obstacle::Lock(_)
-                | Obstacle::Turn,
-            ) => return held,
-            // It is short, and each push would begin it anew.
-            Awaited::Obstacle(Obstacle::Rejection) => return Conduct { may_be_dropped: true, ..held },
-            Awaited::Obstacle(
-                Obstacle::Leader
-                | Obstacle::Journal
-                | Obstacle::Layout
-                | Obstacle::Mirror(_)
-                | Obstacle::Move
-                | Obstacle::Pause
-                | Obstacle::Room
-                | Obstacle::Script,
-            ) => return idle,
+            Awaited::Obstacle(obstacle) => return obstacle.conduct(),
             Awaited::Task(task) => task,
         };
         match task {
@@ -170,10 +177,10 @@ impl Awaited {
             Task::Script(_) => Conduct { has_begun: true, ..work },
             Task::Backup(_) => Conduct { has_begun: true, ..held },
             Task::Transaction(planned) => Conduct {
-                has_begun: matches!(planned.1, Plan::Script(_)),
+                has_begun: matches!(planned.plan, Plan::Script(_)),
                 // Its PUBLISH or CONFIG SET is still to come, or its FLUSHALL in other shards.
-                is_finished_first: matches!(planned.1, Plan::Propose(..))
-                    || planned.0.requests.iter().any(|args| outlives_its_client(args.as_args())),
+                is_finished_first: matches!(planned.plan, Plan::Propose(..))
+                    || planned.queued.requests.iter().any(|args| outlives_its_client(args.as_args())),
                 ..held
             },
             Task::Afar(Afar::Split(_) | Afar::Sweep) => Conduct { is_finished_first: true, ..work },
@@ -191,7 +198,7 @@ impl Awaited {
         match self {
             Awaited::Run(run) => run.requests.iter().any(|(_, _, entry)| entry.command.runs_scripts()),
             Awaited::Obstacle(obstacle) => matches!(obstacle, Obstacle::Script | Obstacle::Lock(_)),
-            Awaited::Task(Task::Transaction(planned)) => matches!(planned.1, Plan::Perform(..)),
+            Awaited::Task(Task::Transaction(planned)) => matches!(planned.plan, Plan::Perform(..)),
             Awaited::Task(_) => false,
         }
     }

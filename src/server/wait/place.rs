@@ -21,7 +21,7 @@ pub struct Place {
     pub(crate) answer: Option<oneshot::Receiver<PieceReply>>,
     /// How long it waits (zero: without limit).
     pub(crate) timeout: Duration,
-    /// It has been told that there is nothing for it.
+    /// There was nothing for it at first.
     pub(crate) has_waited: bool,
     /// It may have been passed over, and has yet to look at its keys again.
     pub(crate) must_look: bool,

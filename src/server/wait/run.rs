@@ -145,10 +145,9 @@ impl Connection {
     /// Waits for all answers, and sends the replies as far as there is no gap.
     pub(super) async fn take_run(&mut self, run: &mut Run) -> Deferred {
         let sent = Instant::now();
-        let until = sent + self.outcome_limit(run.consumed);
         let (mut outcomes, mut aside) = (SmallVec::<[Outcome; 1]>::new(), None);
         for (shard, reply, _) in &mut run.pieces {
-            let answer = self.alarm.before(until, reply).await.and_then(Result::ok);
+            let answer = self.await_outcome(reply, sent, run.consumed).await.and_then(Result::ok);
             aside = aside.or((outcomes.is_empty() && answer == Some(PieceReply::Aside)).then_some(*shard));
             if matches!(answer, Some(PieceReply::Partly(..))) {
                 // A read that apply has left has to hear of the scripts that run by now.

@@ -18,12 +18,14 @@ use slotcast_wire::invalidation::write_stamp;
 use slotcast_wire::position::Position;
 use tokio::time::Instant;
 
+use crate::server::asker;
 use crate::server::connection::Connection;
 use crate::server::dispatch::logs::{reads_logs, reads_only_versions};
-use crate::server::dispatch::piece::propose;
+use crate::server::dispatch::piece::propose_as;
 use crate::server::dispatch::routing::standalone::{FRESH, NO_REPLICA};
-use crate::server::dispatch::step::Plan;
+use crate::server::dispatch::step::{Plan, Planned};
 use crate::server::push::mirrored::await_log;
+use crate::server::script::caller::Postponed;
 use crate::server::wait::afar::uncertain;
 use crate::server::wait::pending::{Deferred, Replies};
 
@@ -35,16 +37,13 @@ const LOG_BEHIND: CommandError =
 
 impl Connection {
     /// Waits for its replies, and tells how long it `took`.
-    pub(super) async fn execute(
-        &mut self,
-        queued: &mut Queued,
-        plan: &mut Plan,
-        took: &mut Option<Duration>,
-    ) -> Deferred {
+    pub(super) async fn execute(&mut self, planned: &mut Planned, took: &mut Option<Duration>) -> Deferred {
+        let Planned { queued, plan, messages, .. } = planned;
+        let messages = messages.as_ref();
         let begun = Instant::now();
         let (shard, executed) = match plan {
             Plan::Propose(shard, units) => {
-                let answer = self.submit(shard, PieceStep::Logged, std::mem::take(units)).await;
+                let answer = self.submit(shard, PieceStep::Logged, std::mem::take(units), messages).await;
                 let executed = match self.executed(answer, shard.id) {
                     Some(((_, Some(Some(_))), _)) if !self.sweep_others(queued, shard.id).await => {
                         Some(((uncertain(), None), None))
@@ -55,7 +54,7 @@ impl Connection {
             }
             Plan::Perform(shard, job) => {
                 let answer = match job.slot.is_some() || self.session.port.standalone {
-                    true => self.submit(shard, PieceStep::Script(job.clone()), Vec::new()).await,
+                    true => self.submit(shard, PieceStep::Script(job.clone()), Vec::new(), messages).await,
                     false => Some(PieceReply::Aside),
                 };
                 let executed = match answer {
@@ -94,7 +93,7 @@ impl Connection {
         }
         let times = times.unwrap_or_else(|| (took.unwrap_or_default() + begun.elapsed()).into());
         *took = Some(times.total);
-        self.dispatching(|dispatch| dispatch.put_together(queued, &bytes, ends.as_deref(), &times));
+        self.dispatching(|dispatch| dispatch.put_together(queued, messages, &bytes, ends.as_deref(), &times));
         Deferred::Answered
     }
 
@@ -116,10 +115,16 @@ impl Connection {
     }
 
     /// The answer to a piece of one step, if it comes in time.
-    async fn submit(&mut self, shard: &Shard, step: PieceStep, units: Vec<u8>) -> Option<PieceReply> {
-        let limit = self.outcome_limit(units.len());
-        let mut reply = propose(&self.session, shard, vec![step], units);
-        self.alarm.within(limit, &mut reply).await.and_then(Result::ok)
+    async fn submit(
+        &mut self,
+        shard: &Shard,
+        step: PieceStep,
+        units: Vec<u8>,
+        messages: Option<&Postponed>,
+    ) -> Option<PieceReply> {
+        let length = units.len();
+        let reply = propose_as((&self.session, asker(&self.session)), shard, vec![step], units, messages);
+        self.await_outcome(reply, Instant::now(), length).await.and_then(Result::ok)
     }
 
     fn executed(&mut self, answer: Option<PieceReply>, shard: GroupId) -> Executed {

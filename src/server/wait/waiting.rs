@@ -13,7 +13,7 @@ use futures::future::OptionFuture;
 use slotcast_base::id::GroupId;
 use slotcast_session::sampling::pace;
 use slotcast_session::shared::clients::Unblocked;
-use slotcast_shard::log::piece::{OUTCOME_TIMEOUT, outcome_timeout};
+use slotcast_shard::log::piece::OUTCOME_TIMEOUT;
 use slotcast_shard::script::job::Job;
 use slotcast_wire::redirect::{ClusterDown, Redirect};
 use slotcast_wire::reply::Reply;
@@ -37,7 +37,7 @@ const MOVE_TIMEOUT: Duration = Duration::from_secs(60);
 /// A request that the log has not taken is tried again after so long, until it has waited `cluster-park-timeout`.
 const AFTER_REJECTION: Duration = Duration::from_millis(50);
 
-/// What is forwarded is given up by its sender, which knows whether a script still runs.
+/// For a wait that ends by itself.
 const NEVER: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
 /// Pushes wait for so long when a request begins to wait, and again between two of them: what is waited for is asked for anew
@@ -59,12 +59,12 @@ impl Connection {
         let (unblocked, draining) = (self.unblocked(), may_stop.then(|| self.draining()));
         let begun = conduct.is_work.then(Instant::now);
         // The parts of a split request end by themselves, and then give the connection its input back.
-        let fenced = (conduct.is_finished_first && !is_split).then(|| self.fenced());
+        let withdrawn = (conduct.is_finished_first && !is_split).then(|| self.withdrawn());
         let deferred = tokio::select! {
             biased;
             deferred = self.wait_for(&mut pending) => deferred,
             () = client.until_killed(), if !conduct.is_finished_first => Deferred::Close,
-            Some(()) = OptionFuture::from(fenced) => Deferred::Close,
+            Some(()) = OptionFuture::from(withdrawn) => Deferred::Close,
             how = unblocked, if conduct.is_blocked && conduct.may_be_dropped => self.unblock(how),
             Some(()) = OptionFuture::from(draining) => Deferred::Again,
             () = pushes => Deferred::Later,
@@ -138,14 +138,15 @@ impl Connection {
         })
     }
 
-    /// Ends when the [fence](crate::server::fence) closes this connection, whose writes then reach no leader any more.
-    fn fenced(&self) -> impl Future<Output = ()> + use<> {
+    /// Ends when this connection's writes reach no leader any more: the [fence](crate::server::fence) or its client has closed it.
+    fn withdrawn(&self) -> impl Future<Output = ()> + use<> {
         let server = self.server.clone();
         let client = self.session.client.clone();
         std::future::poll_fn(move |task| {
             client.register(task.waker());
-            let is_fenced = client.is_killed() && client.id <= server.fence.last_client();
-            if is_fenced { Poll::Ready(()) } else { Poll::Pending }
+            let is_withdrawn =
+                client.is_killed() && (client.has_closed() || client.id <= server.fence.last_client());
+            if is_withdrawn { Poll::Ready(()) } else { Poll::Pending }
         })
     }
 
@@ -201,7 +202,9 @@ impl Connection {
     async fn wait_for(&mut self, pending: &mut Pending) -> Deferred {
         let task = match &mut pending.awaited {
             Awaited::Run(run) => return self.take_run(run).await,
-            Awaited::Obstacle(obstacle) => return self.overcome(obstacle, pending.entry.name).await,
+            Awaited::Obstacle(obstacle) => {
+                return self.overcome_unless_closed(obstacle, pending.entry.name).await;
+            }
             Awaited::Task(task) => task,
         };
         match task {
@@ -213,9 +216,7 @@ impl Connection {
                 Deferred::Answered
             }
             Task::ProposeAll => self.propose_all(pending.entry.command).await,
-            Task::Transaction(planned) => {
-                self.execute(&mut planned.0, &mut planned.1, &mut pending.took).await
-            }
+            Task::Transaction(planned) => self.execute(planned, &mut pending.took).await,
             Task::Queue(place) => self.wait_in_queue(place, &mut pending.length).await,
             Task::Aside(job) => {
                 let Some((bytes, _)) = self.run_aside(job).await else { return Deferred::rejected() };
@@ -232,7 +233,7 @@ impl Connection {
     }
 
     /// Waits until an obstacle may be gone. A request that has waited for a leader long enough is answered that nobody leads.
-    pub(super) async fn overcome(&mut self, obstacle: &Obstacle, name: &str) -> Deferred {
+    pub(crate) async fn overcome(&mut self, obstacle: &Obstacle, name: &str) -> Deferred {
         if matches!(obstacle, Obstacle::Pause | Obstacle::Room | Obstacle::Script) {
             // These may last, and are no time without a leader.
             self.deadlines.leader = None;
@@ -364,11 +365,6 @@ impl Connection {
         {
             self.confirmed.remove(shard);
         }
-    }
-
-    /// How long a write of so many bytes is waited for.
-    pub(super) fn outcome_limit(&self, length: usize) -> Duration {
-        if self.session.port.standalone { NEVER } else { outcome_timeout(length) }
     }
 
     /// Waits for the routes to be other than what the request was routed by; false: it has waited long enough.

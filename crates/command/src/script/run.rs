@@ -160,8 +160,14 @@ pub trait Caller: Statistics {
     fn user(&self) -> &[u8] {
         b"default"
     }
-    /// Sends the message of a PUBLISH or SPUBLISH.
-    fn publish(&self, args: Args<'_>);
+    /// Sends the message of a PUBLISH or SPUBLISH. Its script is the `nth` data request of a transaction, or else 0.
+    fn publish(&self, nth: usize, args: Args<'_>);
+    /// The caller's transaction counts, and its scripts have published.
+    fn note_commit(&self) {}
+    /// Bytes of the messages that wait for that commit.
+    fn postponed_bytes(&self) -> usize {
+        0
+    }
     /// A text that another shard of this node knows.
     fn recall(&self, sha: &[u8]) -> Option<(Sha, Arc<[u8]>)>;
 }
@@ -199,8 +205,8 @@ pub struct Setting<'a> {
 pub struct Progress {
     /// Where the replies of those that are over end.
     pub ends: Vec<usize>,
-    /// The PUBLISH requests of their scripts, which wait until the writes count.
-    pub messages: Vec<OwnedArgs>,
+    /// The PUBLISH requests of their scripts, which wait until the writes count. Each has its script's place among the requests.
+    pub messages: Vec<(usize, OwnedArgs)>,
     /// For a tracking client: the keys that were read. A write that is its own may have it forgotten without a word (NOLOOP), so they
     /// are remembered once more behind the writes.
     pub read: Option<BTreeSet<Box<[u8]>>>,
@@ -640,7 +646,7 @@ impl Running<'_, '_> {
                 caller.answer(args, reply)?;
                 let message = OwnedArgs::from(args);
                 self.progress.message_bytes += size_of::<OwnedArgs>() + message.heap_bytes();
-                self.progress.messages.push(message);
+                self.progress.messages.push((self.progress.ends.len(), message));
             }
             "ping" | "echo" => caller.answer(args, reply)?,
             _ if self.stage.holds_locks() => return Err(Unanswered::Halted(Halt::Elsewhere)),

@@ -62,7 +62,7 @@ impl Caller for Anybody {
         Ok(())
     }
 
-    fn publish(&self, _: Args<'_>) {}
+    fn publish(&self, _: usize, _: Args<'_>) {}
 
     fn recall(&self, _: &[u8]) -> Option<(Arc<str>, Arc<[u8]>)> {
         None

@@ -43,6 +43,7 @@ pub struct Client {
     pub profile: Mutex<Profile>,
     killed: AtomicBool,
     dismissed: AtomicBool,
+    closed: AtomicBool,
     waker: AtomicWaker,
 }
 
@@ -140,6 +141,16 @@ impl Client {
     #[inline]
     pub fn is_dismissed(&self) -> bool {
         self.dismissed.load(Ordering::SeqCst)
+    }
+
+    /// Its input has ended while a forwarded request of it was under way.
+    pub fn note_closed(&self) {
+        self.closed.store(true, Ordering::Release);
+    }
+
+    /// Whether the end of its input was [noted](Client::note_closed).
+    pub fn has_closed(&self) -> bool {
+        self.closed.load(Ordering::Acquire)
     }
 
     /// Its own task has counted what it holds.
@@ -310,6 +321,7 @@ impl Clients {
             }),
             killed: AtomicBool::new(false),
             dismissed: AtomicBool::new(false),
+            closed: AtomicBool::new(false),
             waker: AtomicWaker::new(),
         })
     }

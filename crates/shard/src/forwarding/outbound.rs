@@ -1,6 +1,9 @@
 //! A sender's open errands for one shard: when each is sent, sent again, answered and given up.
 //!
 //! It is told the time and what comes back. A connection has one errand open for each shard at most, which bounds them.
+//!
+//! A write that must not be sent again is *withdrawn*: its tag is sent without its units. Whichever the log takes first counts. So
+//! the sender still learns whether the write has applied, and a copy that arrives later has no effect.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU16, Ordering::Relaxed};
@@ -19,7 +22,7 @@ use tokio::time::Instant;
 use crate::asker::{Asker, PieceReply};
 use crate::forwarding::errand::{Errand, Script, TAG, Write};
 use crate::forwarding::fetching::Fetching;
-use crate::forwarding::outcome::{Outcome, TALLY, Told};
+use crate::forwarding::outcome::{NEXT_REQUEST, Outcome, TALLY, Told};
 use crate::forwarding::tag::{Marks, QUESTIONS, Tag};
 use crate::log::mailbox::{ReturnAddress, send_all};
 use crate::log::piece::{Piece, PieceStep, outcome_timeout};
@@ -34,6 +37,23 @@ const INDEX_PAUSE: Duration = Duration::from_secs(2);
 const MESSAGE_BYTES: usize = 256 << 10;
 /// For so long a popped element is offered to its shard's leaders, since no client could repeat that write. Then it is lost.
 pub const PUT_BACK_PATIENCE: Duration = Duration::from_secs(60);
+
+/// A write that may publish stays open for so long after its client was told that nobody knows. Then its messages are lost.
+pub const LATE_PATIENCE: Duration = Duration::from_secs(600);
+/// Bytes of such writes. The messages of further ones are lost.
+const MAX_LATE_BYTES: usize = 64 << 20;
+/// What one of them takes beside its requests and messages.
+const LATE_OVERHEAD: usize = 2 << 10;
+/// Between two sendings of its tag, at most. A leader keeps a relayed write's outcome for longer.
+const MAX_LATE_PAUSE: Duration = Duration::from_secs(10);
+
+/// What a sender has to know of the connections whose requests it forwards.
+pub trait Authors {
+    /// No write of a client with this id or a lower one may be sent any more.
+    fn last_fenced(&self) -> u64;
+    /// A client's request has met an obstacle. Returns whether the client has closed, and then ends its connection.
+    fn drop_if_closed(&self, author: u64) -> bool;
+}
 
 /// See the module's documentation.
 pub struct Outbound {
@@ -72,6 +92,56 @@ struct Open {
     /// It may be answered late, and travels alone: a message is answered when all its errands are.
     is_slow: bool,
     was_sent: bool,
+    /// Since it was last sent it has lacked a leader or room, or its sending has come to nothing.
+    is_hindered: bool,
+    /// The length of the write that `bytes` withdraws.
+    withdrawn: Option<usize>,
+    /// The memory that it holds, once it is open only for the sake of its messages.
+    late_bytes: Option<usize>,
+}
+
+impl Open {
+    /// Whether its client has gone, so that its requests must not be sent.
+    fn is_abandoned(&self, is_write: bool, authors: &impl Authors) -> bool {
+        let Some(author) = self.piece.asker.author.filter(|_| self.withdrawn.is_none()) else { return false };
+        is_write && (1..=authors.last_fenced()).contains(&author)
+            || self.is_hindered && authors.drop_if_closed(author)
+    }
+
+    /// Bytes of its requests.
+    fn length(&self) -> usize {
+        self.withdrawn.unwrap_or(self.bytes.len())
+    }
+
+    /// Replaces a write's bytes with its bare tag.
+    fn withdraw(&mut self, shard: GroupId) {
+        let Ok(tag) = Tag::read(&mut &self.bytes[TAG]) else { return };
+        let bare = Write {
+            tag: Tag { units: 0, ..tag },
+            proto: self.piece.proto,
+            is_tracked: false,
+            may_fail: false,
+            user: &[],
+            units: &[],
+            scripts: Vec::new(),
+        };
+        self.withdrawn = Some(self.length());
+        self.bytes = Errand::Write(bare).bytes(shard).into();
+        self.is_slow = false;
+    }
+
+    /// The memory that it would hold as a late write; `None`: it cannot publish.
+    fn bytes_if_late(&self) -> Option<usize> {
+        let caller =
+            self.piece.reply.caller.as_ref().or(self.piece.scripts().next().map(|job| &job.caller))?;
+        Some(self.length() + caller.postponed_bytes() + LATE_OVERHEAD)
+    }
+
+    /// Has it sent again after a pause. That grows for a late write, whose leader may be queueing each copy for a disk.
+    fn repeat_after(&mut self, pause: Duration, now: Instant) {
+        let backoff = self.late_bytes.map(|_| (now - self.since).min(MAX_LATE_PAUSE));
+        self.again = Some(now + pause.max(backoff.unwrap_or_default()));
+    }
 }
 
 /// Errands that travel together.
@@ -177,7 +247,17 @@ impl Outbound {
         }
         state.open.insert(
             number,
-            Open { piece, bytes: bytes.into(), again: None, since, is_slow, was_sent: false },
+            Open {
+                piece,
+                bytes: bytes.into(),
+                again: None,
+                since,
+                is_slow,
+                was_sent: false,
+                is_hindered: false,
+                withdrawn: None,
+                late_bytes: None,
+            },
         );
         state.due.push(number);
         if state.due.len() == 1 {
@@ -202,17 +282,18 @@ impl Outbound {
     }
 
     /// What is due, to be sent now. Questions do not travel with writes, whose answers wait for the log.
-    ///
-    /// The writes of clients whose ids are up to `fenced` are left out. They stay open, since the log may have them already.
-    pub fn messages(&self, fenced: u64) -> Vec<Message> {
+    pub fn messages(&self, authors: &impl Authors) -> Vec<Message> {
         let State { open, due, fetching, .. } = &mut *self.state.lock();
         let (mut messages, mut gathered) = (Vec::new(), <[(Vec<u64>, Vec<u8>); 2]>::default());
         let message = |(numbers, bytes): (Vec<u64>, Vec<u8>)| Message { numbers, bytes: bytes.into() };
         for number in due.drain(..) {
             let Some(errand) = open.get_mut(&number) else { continue };
-            if number < QUESTIONS && errand.piece.asker.author.is_some_and(|id| (1..=fenced).contains(&id)) {
+            if !self.stays_open(number, errand, authors) {
+                fetching.remove(number);
+                send_all(open.remove(&number).map(|errand| (errand.piece.reply, PieceReply::NotLeader)));
                 continue;
             }
+            errand.is_hindered = false;
             errand.was_sent = true;
             if fetching.length(number).is_some() {
                 fetching.ask_again(number);
@@ -237,34 +318,75 @@ impl Outbound {
         messages
     }
 
+    /// Withdraws the write of a client that has gone. False: the errand is of such a client, and no log can have it.
+    fn stays_open(&self, number: u64, errand: &mut Open, authors: &impl Authors) -> bool {
+        if !errand.is_abandoned(number < QUESTIONS, authors) {
+            return true;
+        }
+        let may_count = number < QUESTIONS && errand.was_sent;
+        if may_count {
+            errand.withdraw(self.shard);
+        }
+        may_count
+    }
+
+    /// Makes a message due again that has met no obstacle.
+    pub fn take_back(&self, numbers: &[u64]) {
+        self.state.lock().due.extend(numbers);
+    }
+
     /// Whether the answer to a message may complete an outcome of more than so many bytes.
     pub fn fetches_more_than(&self, numbers: &[u64], bytes: usize) -> bool {
         matches!(numbers, [alone] if self.state.lock().fetching.length(*alone) > Some(bytes))
     }
 
-    /// Another node leads, and no answer of the last one will be heard: all is due.
+    /// Another node leads or none, and no answer of the last one will be heard: all is due.
     pub fn begin_again(&self) {
         let State { open, due, fetching, .. } = &mut *self.state.lock();
         *fetching = Fetching::default();
-        open.values_mut().for_each(|errand| errand.again = None);
+        for errand in open.values_mut() {
+            errand.again = None;
+            errand.is_hindered = true;
+        }
         *due = open.keys().copied().collect();
     }
 
     /// Makes due what has paused, and gives up what has taken too long, and at least `patience`. A write that may have counted gets no
     /// answer at all.
-    pub fn look(&self, now: Instant, patience: Duration) {
+    pub fn look(&self, now: Instant, patience: Duration, authors: &impl Authors) {
         let State { open, due, fetching, fetched, .. } = &mut *self.state.lock();
         let mut over = Vec::new();
+        let mut late_room =
+            MAX_LATE_BYTES - open.values().filter_map(|errand| errand.late_bytes).sum::<usize>();
         for (number, errand) in open.iter_mut() {
             // An outcome may wait behind others for as long as parts come.
             let since = fetching.length(*number).and(*fetched).unwrap_or(errand.since);
             let is_put_back = *number < QUESTIONS && errand.piece.asker.author.is_none();
-            let patience = if is_put_back { PUT_BACK_PATIENCE } else { patience };
-            let until = since + outcome_timeout(errand.bytes.len()).max(patience);
-            if until <= now || *number >= QUESTIONS && errand.piece.reply.is_closed() {
+            let patience = match errand.late_bytes {
+                Some(_) => LATE_PATIENCE,
+                None if is_put_back => PUT_BACK_PATIENCE,
+                None => patience,
+            };
+            if !self.stays_open(*number, errand, authors)
+                || *number >= QUESTIONS && errand.piece.reply.is_closed()
+            {
                 over.push(*number);
-            } else if errand.again.take_if(|again| *again <= now).is_some() {
-                due.push(*number);
+            } else if now < since + outcome_timeout(errand.length()).max(patience) {
+                if errand.again.take_if(|again| *again <= now).is_some() {
+                    due.push(*number);
+                }
+            } else if *number < QUESTIONS
+                && errand.was_sent
+                && errand.late_bytes.is_none()
+                && let Some(bytes) = errand.bytes_if_late().filter(|bytes| *bytes <= late_room)
+            {
+                late_room -= bytes;
+                errand.late_bytes = Some(bytes);
+                errand.since = now;
+                errand.withdraw(self.shard);
+                errand.piece.reply.give_up();
+            } else {
+                over.push(*number);
             }
         }
         over.iter().for_each(|number| drop(fetching.remove(*number)));
@@ -282,10 +404,11 @@ impl Outbound {
             #[cfg(feature = "broken")]
             let outcome = if *number < QUESTIONS { believed(outcome) } else { outcome };
             let Some(errand) = state.open.get_mut(number) else { continue };
+            errand.is_hindered |= matches!(outcome, Outcome::Again | Outcome::NoRoom);
             match outcome {
-                Outcome::Again => errand.again = Some(now + PAUSE),
-                Outcome::Logged => errand.again = Some(now + ARRIVAL),
-                Outcome::Running => {
+                Outcome::Again | Outcome::Queued => errand.repeat_after(PAUSE, now),
+                Outcome::Logged => errand.repeat_after(ARRIVAL, now),
+                Outcome::Running | Outcome::NoRoom => {
                     (errand.is_slow, errand.since) = (true, now);
                     state.due.push(*number);
                 }
@@ -375,14 +498,17 @@ fn answered(piece: Piece, outcome: Outcome<'_>) -> Option<(ReturnAddress, PieceR
 /// Carries out a forwarded script's PUBLISH requests, and counts its calls.
 pub(crate) fn publish(caller: &dyn Caller, messages: &[&[u8]]) {
     let mut request = Request::default();
+    let mut nth = 0;
     for message in messages {
-        if let [TALLY, tally @ ..] = message {
+        if *message == NEXT_REQUEST {
+            nth += 1;
+        } else if let [TALLY, tally @ ..] = message {
             // Nothing but statistics depends on it.
             let _ = Tally::report_sent(tally, caller);
         } else if let Ok(Parsed::Request(_)) =
             RequestParser::default().parse(message, &Limits::TRUSTED, &mut request)
         {
-            caller.publish(request.args(message));
+            caller.publish(nth, request.args(message));
         }
     }
 }
@@ -396,6 +522,23 @@ fn believed(outcome: Outcome<'_>) -> Outcome<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    struct Everybody {
+        has_closed: bool,
+    }
+
+    const PRESENT: Everybody = Everybody { has_closed: false };
+    const CLOSED: Everybody = Everybody { has_closed: true };
+
+    impl Authors for Everybody {
+        fn last_fenced(&self) -> u64 {
+            0
+        }
+
+        fn drop_if_closed(&self, _: u64) -> bool {
+            self.has_closed
+        }
+    }
 
     fn write(outbound: &Outbound) -> oneshot::Receiver<PieceReply> {
         let (reply, answer) = ReturnAddress::here();
@@ -413,7 +556,7 @@ mod tests {
         let each = |message: Message| {
             Vec::from_iter(Errand::all_of(&message.bytes).unwrap().1.into_iter().filter_map(of))
         };
-        outbound.messages(0).into_iter().flat_map(each).collect()
+        outbound.messages(&PRESENT).into_iter().flat_map(each).collect()
     }
 
     #[test]
@@ -422,7 +565,7 @@ mod tests {
         let (mut first, mut second) = (write(&outbound), write(&outbound));
         assert_eq!(sent(&outbound), [(0, 0), (1, 0)]);
         outbound.hear(&[0, 1], &[Outcome::Again.bytes(), Outcome::Logged.bytes()].concat(), now);
-        outbound.look(now + PAUSE, Duration::ZERO);
+        outbound.look(now + PAUSE, Duration::ZERO, &PRESENT);
         assert_eq!(sent(&outbound), [(0, 0)]);
         outbound.begin_again();
         assert_eq!(sent(&outbound), [(0, 0), (1, 0)]);
@@ -440,13 +583,43 @@ mod tests {
     }
 
     #[test]
+    fn a_closed_clients_write_is_withdrawn_only_at_an_obstacle() {
+        let units = |outbound: &Outbound| {
+            let messages = outbound.messages(&CLOSED);
+            match Errand::all_of(&messages.first()?.bytes).unwrap().1.pop() {
+                Some(Errand::Write(write)) => Some(write.tag.units),
+                _ => panic!("no write"),
+            }
+        };
+        for (outcome, expected) in
+            [(Outcome::Running, 1), (Outcome::Queued, 1), (Outcome::NoRoom, 0), (Outcome::Again, 0)]
+        {
+            let outbound = Outbound::new(GroupId(1), 7, false);
+            let mut answer = write(&outbound);
+            assert_eq!(units(&outbound), Some(1));
+            outbound.take_back(&[0]);
+            assert_eq!(units(&outbound), Some(1));
+            let now = Instant::now();
+            outbound.hear(&[0], &outcome.bytes(), now);
+            outbound.look(now + PAUSE, Duration::ZERO, &CLOSED);
+            assert_eq!(units(&outbound), Some(expected), "{outcome:?}");
+            assert_eq!(answer.try_recv(), Err(oneshot::error::TryRecvError::Empty), "only the log answers");
+        }
+        let outbound = Outbound::new(GroupId(1), 7, false);
+        let mut unsent = write(&outbound);
+        outbound.begin_again();
+        assert_eq!(units(&outbound), None);
+        assert_eq!(unsent.try_recv(), Ok(PieceReply::NotLeader));
+    }
+
+    #[test]
     fn only_what_was_never_sent_is_given_up_for_certain_and_a_script_may_take_its_time() {
         let (outbound, limit) = (Outbound::new(GroupId(1), 7, false), outcome_timeout(0));
         let (mut lost, mut running) = (write(&outbound), write(&outbound));
         assert_eq!(sent(&outbound).len(), 2);
         let (mut unsent, now) = (write(&outbound), Instant::now());
         outbound.hear(&[1], &Outcome::Running.bytes(), now + limit / 2);
-        outbound.look(now + limit, Duration::ZERO);
+        outbound.look(now + limit, Duration::ZERO, &PRESENT);
         assert_eq!(lost.try_recv(), Err(oneshot::error::TryRecvError::Closed));
         assert_eq!(unsent.try_recv(), Ok(PieceReply::NotLeader));
         assert_eq!(

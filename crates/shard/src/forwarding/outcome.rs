@@ -9,6 +9,9 @@ use crate::forwarding::fields::{put_list, read_flag, read_list, read_number};
 /// Among [`Told::messages`], the first byte of what is no request but a script's [`Tally`](slotcast_command::script::tally::Tally).
 pub const TALLY: u8 = 0;
 
+/// Among [`Told::messages`]: those behind it belong to the transaction's next request. Senders before version 8 skip it.
+pub const NEXT_REQUEST: &[u8] = b"";
+
 /// Replies, and what goes with them.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Told<'a> {
@@ -60,6 +63,10 @@ pub enum Outcome<'a> {
     Again,
     /// It waits for a script, or is one that runs for long: it is to be sent again, and not to be given up.
     Running,
+    /// The leader has taken it, and its log is slow: it is to be asked about again.
+    Queued,
+    /// It waits for memory or disk space: it is to be sent again for as long as its client is there.
+    NoRoom,
     /// It is in the log, where the sender's replica will find it.
     Logged,
     /// It was executed, and its replies are gone.
@@ -109,6 +116,8 @@ impl<'a> Outcome<'a> {
             Outcome::Logged => vec![2],
             Outcome::Lost => vec![3],
             Outcome::Gone => vec![4],
+            Outcome::NoRoom => vec![8],
+            Outcome::Queued => vec![9],
             Outcome::Done { index, reached, refused, told } => {
                 let mut out = Vec::with_capacity(told.bytes.len() + 32);
                 [5, *index, *reached as u64].into_iter().for_each(|number| put_short(&mut out, number));
@@ -154,6 +163,8 @@ impl<'a> Outcome<'a> {
                 bytes: read_short_bytes(from)?,
             },
             [7] => Outcome::Ran { told: Told::read(from)?, took: Duration::from_micros(read_short(from)?) },
+            [8] => Outcome::NoRoom,
+            [9] => Outcome::Queued,
             _ => return Err(Malformed),
         })
     }
@@ -181,6 +192,8 @@ mod tests {
             Outcome::Again,
             done(Some(None)),
             Outcome::Gone,
+            Outcome::NoRoom,
+            Outcome::Queued,
             Outcome::Ran { told: Told::of(b":1"), took: Duration::from_micros(300) },
             Outcome::Part { length: 9, offset: 2, bytes: b"part" },
             done(Some(Some(vec![]))),

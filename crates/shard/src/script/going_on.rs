@@ -47,7 +47,10 @@ impl Shard {
         let Reserving { unit, others, .. } = stage;
         drop(unit);
         running.release();
-        progress.messages.iter().for_each(|message| setting.caller.publish(message.as_args()));
+        for (nth, message) in &progress.messages {
+            setting.caller.publish(*nth, message.as_args());
+        }
+        setting.caller.note_commit();
         own.attend();
         others.iter().for_each(|number| self.database(*number).attend());
         (progress.ends, index)

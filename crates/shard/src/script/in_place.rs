@@ -75,7 +75,9 @@ impl Shard {
         match ended {
             Ok(()) => {
                 drop(locked);
-                progress.messages.iter().for_each(|message| setting.caller.publish(message.as_args()));
+                for (nth, message) in &progress.messages {
+                    setting.caller.publish(*nth, message.as_args());
+                }
                 self.attend();
                 Ran::Through(Some(progress.ends), index, progress.tally)
             }
@@ -89,9 +91,10 @@ impl Shard {
         }
     }
 
-    /// Runs a script of a transaction over several databases, in the selected one.
+    /// Runs a script that is the `nth` request of a transaction over several databases, in the selected one.
     pub(crate) fn run_across(
         &self,
+        nth: usize,
         (request, locked): (Resolved<'_>, &mut Locked<'_>),
         (setting, occasion): (Setting<'_>, Occasion<'_>),
         reply: &mut Reply<'_>,
@@ -104,7 +107,9 @@ impl Shard {
         if perform(&[request], &mut stage, (setting, &mut progress), reply).is_err() {
             reply.error(&CANNOT_MOVE.0);
         }
-        progress.messages.iter().for_each(|message| setting.caller.publish(message.as_args()));
+        for (_, message) in &progress.messages {
+            setting.caller.publish(nth, message.as_args());
+        }
     }
 }
 

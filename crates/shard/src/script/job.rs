@@ -15,7 +15,7 @@ use slotcast_wire::args::{Args, OwnedArgs};
 use slotcast_wire::reply::Reply;
 use smallvec::SmallVec;
 
-use crate::forwarding::outcome::{TALLY, Told};
+use crate::forwarding::outcome::{NEXT_REQUEST, TALLY, Told};
 
 /// See the module's documentation.
 #[derive(Clone)]
@@ -102,7 +102,12 @@ impl Job {
             *left.lock() = Some(answer);
             return None;
         }
-        answer.messages.iter().for_each(|message| self.caller.publish(message.as_args()));
+        for (nth, message) in &answer.messages {
+            self.caller.publish(*nth, message.as_args());
+        }
+        if answer.ends.is_some() {
+            self.caller.note_commit();
+        }
         answer.tally.report(&*self.caller);
         out.extend_from_slice(&answer.bytes);
         self.watched.is_some().then_some(answer.ends)
@@ -122,8 +127,8 @@ pub struct Answer {
     pub bytes: Vec<u8>,
     /// Where each ends; `None`: a watched key has changed.
     pub ends: Option<Vec<usize>>,
-    /// What it publishes.
-    pub messages: Vec<OwnedArgs>,
+    /// What it publishes, as in [`Progress::messages`].
+    pub messages: Vec<(usize, OwnedArgs)>,
     /// See [`Progress::read`].
     pub read: BTreeSet<Box<[u8]>>,
     /// How long it ran.
@@ -135,17 +140,26 @@ pub struct Answer {
 impl Answer {
     /// Bytes that it holds, about.
     pub fn memory(&self) -> usize {
-        let messages = self.messages.iter().map(OwnedArgs::heap_bytes);
+        let messages = self.messages.iter().map(|(_, message)| message.heap_bytes());
         self.bytes.len() + messages.chain(self.read.iter().map(|key| key.len())).sum::<usize>()
     }
 
     /// What the sender of a forwarded job is to answer, send and count. `tally`: [`Answer::sent_tally`], or nothing.
     pub fn told<'a>(&'a self, is_transaction: bool, tally: &'a [u8]) -> Told<'a> {
-        let tally = Some(tally).filter(|tally| !tally.is_empty());
+        let mut messages = Vec::new();
+        let mut last = 0;
+        for (nth, message) in &self.messages {
+            messages.extend(std::iter::repeat_n(NEXT_REQUEST, nth - last));
+            messages.push(message.encoded());
+            last = *nth;
+        }
+        if !tally.is_empty() {
+            messages.push(tally);
+        }
         Told {
             bytes: &self.bytes,
             transaction: is_transaction.then(|| self.ends.clone()),
-            messages: self.messages.iter().map(|message| message.encoded()).chain(tally).collect(),
+            messages,
             read: self.read.iter().map(|key| &**key).collect(),
         }
     }

@@ -30,7 +30,7 @@ use crate::server::dispatch::routing::leases::Leases;
 use crate::server::dispatch::scripts::busy::held_by_script;
 use crate::server::dispatch::step::{Obstacle, Refusal, Step};
 use crate::server::dispatch::turn::{Shards, Turn};
-use crate::server::script::caller::Client;
+use crate::server::script::caller::{Client, Postponed};
 use crate::server::{SINGLE, asker};
 
 /// A script that has no other thread to go to is ended after so long.
@@ -47,6 +47,7 @@ struct Across<'r> {
     watched: &'r [(u32, &'r [u8], KeyVersion)],
     requests: &'r [Placed<'r>],
     memory: Memory,
+    messages: Option<&'r Postponed>,
 }
 
 impl Executor {
@@ -126,7 +127,7 @@ impl Executor {
         if client.session.stamped {
             client.out.extend(first.stamp_of(first.history.applied(), -1));
         }
-        let work = Across { watched: &[], requests: &requests, memory: Memory::default() };
+        let work = Across { watched: &[], requests: &requests, memory: Memory::default(), messages: None };
         match self.across(turn, client.session, first, work, &mut Stopwatch::default(), client.out) {
             Ok(_) => Step::Done,
             Err(Held) => {
@@ -153,7 +154,7 @@ impl Executor {
         let requests = first.place(selected, turn.server.context.config.startup.databases, false);
         let watched = transaction.queued.watched.iter();
         let watched = Vec::from_iter(watched.map(|watched| (watched.database, &*watched.key, watched.stamp)));
-        let work = Across { watched: &watched, requests: &requests, memory };
+        let work = Across { watched: &watched, requests: &requests, memory, messages: transaction.messages };
         self.across(turn, session, first, work, stopwatch, out)
     }
 
@@ -166,10 +167,11 @@ impl Executor {
         stopwatch: &mut Stopwatch,
         out: &mut Vec<u8>,
     ) -> Result<Option<Vec<usize>>, Held> {
-        let Across { watched, requests, memory } = work;
+        let Across { watched, requests, memory, messages } = work;
         let occasion = self.occasion(turn, session, first);
         let patience = &patience(&turn.server.context.clock, AT_MOST);
-        let caller = &Client::borrowed(turn.server, session);
+        let direct = Client::borrowed(turn.server, session);
+        let caller = messages.map_or(&direct as _, Postponed::as_caller);
         let setting =
             Setting { caller, patience, now: occasion.now, seed: occasion.seed, memory, database: None };
         first.across(

@@ -21,10 +21,10 @@ use crate::server::dispatch::execution::expiry::is_overdue;
 use crate::server::dispatch::execution::{AT_MOST, Executor};
 use crate::server::dispatch::routing::leases::Leases;
 use crate::server::dispatch::scripts::busy::overdue_since;
-use crate::server::dispatch::scripts::{ScriptJobs, Scripted};
+use crate::server::dispatch::scripts::{ScriptJobs, Scripted, holding};
 use crate::server::dispatch::step::{Obstacle, Step, Task};
 use crate::server::dispatch::turn::Turn;
-use crate::server::script::caller::Client;
+use crate::server::script::caller::{Client, Postponed};
 
 /// For so long a single node's script may hold its connection's thread. To go on on another, it does that much again.
 const ON_ITS_THREAD: Duration = Duration::from_secs(1);
@@ -38,6 +38,8 @@ pub struct InPlace<'r> {
     pub shard: &'r Arc<Shard>,
     pub scripted: Scripted<'r>,
     pub memory: Memory,
+    /// Those of a transaction that has queued messages.
+    pub messages: Option<&'r Postponed>,
 }
 
 /// Why scripts have not finished in place. Nothing of their replies is written.
@@ -61,7 +63,7 @@ impl InPlace<'_> {
         jobs: &mut ScriptJobs,
         out: &mut Vec<u8>,
     ) -> Result<(Option<Vec<usize>>, u64), Unfinished> {
-        let InPlace { shard, scripted, memory } = self;
+        let InPlace { shard, scripted, memory, messages } = self;
         let scripts = &turn.server.scripts;
         let exclusive = turn.view.is_none().then(|| scripts.in_place.lock());
         if exclusive.is_some() && scripts.are_any() {
@@ -79,7 +81,8 @@ impl InPlace<'_> {
             Some(_) if turn.runs_scripts_once() => ALLOWANCE,
             Some(_) => AT_MOST,
         };
-        let caller = &Client::borrowed(turn.server, session);
+        let direct = Client::borrowed(turn.server, session);
+        let caller = messages.map_or(&direct as _, Postponed::as_caller);
         let patience = &patience(&turn.server.context.clock, time);
         let database = turn.view.is_none().then_some(session.database);
         let setting = Setting { caller, patience, now: occasion.now, seed: occasion.seed, memory, database };
@@ -99,11 +102,11 @@ impl InPlace<'_> {
                 },
                 Ran::Held => Unfinished::Step(Step::Retry(Obstacle::Script)),
                 Ran::Halted if turn.runs_scripts_once() => {
-                    Unfinished::Aside(Box::new(jobs.job(turn, session, scripted, memory)))
+                    Unfinished::Aside(Box::new(holding(messages, jobs.job(turn, session, scripted, memory))))
                 }
                 Ran::Halted => Unfinished::Error(NOT_YET),
                 Ran::Interrupted(progress, reservation) => {
-                    let job = jobs.job(turn, session, scripted, memory);
+                    let job = holding(messages, jobs.job(turn, session, scripted, memory));
                     let interrupted = Interrupted {
                         job,
                         progress: *progress,

@@ -22,7 +22,7 @@ use slotcast_wire::args::{Args, OwnedArgs};
 
 use crate::server::dispatch::admission::{Admission, LEEWAY};
 use crate::server::dispatch::turn::Turn;
-use crate::server::script::caller::{Client, SharedClient};
+use crate::server::script::caller::{Client, Postponed, SharedClient};
 
 /// Requests that execute as one, and may have scripts among them.
 #[derive(Clone, Copy)]
@@ -32,6 +32,14 @@ pub struct Scripted<'r> {
     pub watched: Option<&'r [(&'r [u8], KeyVersion)]>,
     /// In a cluster, the slot of the keys that the requests name.
     pub slot: Option<u16>,
+}
+
+/// A transaction's job, whose scripts put their messages among the queued ones if there are any.
+pub fn holding(messages: Option<&Postponed>, job: Job) -> Job {
+    match messages {
+        Some(messages) => Job { caller: messages.caller(), ..job },
+        None => job,
+    }
 }
 
 /// Prepares the scripts of one turn that run later.

@@ -1,0 +1,252 @@
+//! The rule for a client that has closed its connection.
+//!
+//! Such a client has either sent all that it wanted, or given up and repeated its requests elsewhere. The first one's requests must
+//! run. The second one's must not, because they would count twice or undo newer writes. Only what they meet tells the two apart:
+//!
+//! - **No obstacle**: they run to the end, as in Redis, and replies that cannot be sent are discarded. Forwarding, replication,
+//!   publishing and other clients' work are no obstacles.
+//! - **An obstacle**, which is a pause, a missing leader, a lack of room or a resend: the end of the client's input counts as closed.
+//!   The request is dropped with all behind it, and the connection is freed. What a log has already still applies.
+//! - **A late reply**: the requests behind it are dropped if the client's system answers it with a reset. That of a client which has
+//!   only stopped sending does not.
+
+use std::future::poll_fn;
+use std::io;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use slotcast_base::time::Millis;
+use slotcast_session::Session;
+use slotcast_session::verdict::Verdict;
+use slotcast_shard::forwarding::outbound::Authors;
+use slotcast_shard::log::piece::outcome_timeout;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::server::Server;
+use crate::server::connection::Connection;
+use crate::server::dispatch::step::{Obstacle, Task};
+use crate::server::dispatch::turn::Turn;
+use crate::server::wait::pending::{Awaited, Deferred};
+
+/// A client may have given up a request that took so long.
+const LONG: Millis = 500;
+/// A request that waits looks at its socket after so long, and then at least as often. Ordinary ones are answered before.
+const WATCH: Duration = Duration::from_millis(100);
+/// A client that has closed its socket answers a reply with a reset by then.
+const RESET: Duration = Duration::from_millis(200);
+/// Between two looks for that reset, and for the rest of a pipeline to arrive.
+const LOOK: Duration = Duration::from_millis(10);
+/// A waiting connection reads so many bytes of requests to find their end: what Linux buffers for a sender by default. The end of a
+/// longer pipeline stays unseen.
+const MAX_READ_AHEAD: u64 = 4 << 20;
+
+impl Connection {
+    /// Waits until an obstacle may be gone, or drops the request.
+    pub(crate) async fn overcome_unless_closed(&mut self, obstacle: &Obstacle, name: &str) -> Deferred {
+        let begun = Instant::now();
+        if self.is_hindered(obstacle, Duration::ZERO) && self.close_if_abandoned() {
+            return Deferred::Close;
+        }
+        loop {
+            let deferred = match obstacle.conduct().may_be_dropped {
+                true => timeout(WATCH, self.overcome(obstacle, name)).await.ok(),
+                false => Some(self.overcome(obstacle, name).await),
+            };
+            if self.is_hindered(obstacle, begun.elapsed()) {
+                if deferred.is_none() && self.socket.has_unread() {
+                    let _ = timeout(LOOK, self.until_abandoned()).await;
+                }
+                if self.close_if_abandoned() {
+                    return Deferred::Close;
+                }
+            }
+            if let Some(deferred) = deferred {
+                return deferred;
+            }
+        }
+    }
+
+    /// Whether what a request has `waited` for is an obstacle in the sense of the rule.
+    fn is_hindered(&self, obstacle: &Obstacle, waited: Duration) -> bool {
+        let is_long = waited >= Duration::from_millis(LONG);
+        match obstacle {
+            Obstacle::Pause | Obstacle::Room | Obstacle::Leader | Obstacle::Layout | Obstacle::Rejection => {
+                true
+            }
+            // These are ordinary for as long as the leader and the disks answer.
+            Obstacle::Lease(shard) | Obstacle::ReadIndex(shard) => {
+                let before = self.routed_by.as_ref().and_then(|view| view.leader(shard.id));
+                is_long || self.server.context.view().and_then(|view| view.leader(shard.id)) != before
+            }
+            Obstacle::Fills(_) | Obstacle::Mirror(_) | Obstacle::Journal => is_long,
+            // Work would hold up all clients of a Redis, which then runs what they have sent.
+            Obstacle::Script | Obstacle::Lock(_) | Obstacle::Move | Obstacle::Turn => false,
+        }
+    }
+
+    /// To be called at an obstacle. Returns whether the client has closed, in which case no further request of it begins.
+    pub(crate) fn close_if_abandoned(&mut self) -> bool {
+        let is_abandoned = self.socket.is_abandoned();
+        self.closing |= is_abandoned;
+        self.refused |= is_abandoned;
+        is_abandoned
+    }
+
+    /// Waits for the outcome of requests that were `sent` to their shards; `None`: it has not come in time for their `length`.
+    ///
+    /// A forwarded request is given up by its sender, which knows whether a script still runs. It meets its obstacles there
+    /// too, so the end of the input is noted for [`Authors::drop_if_closed`].
+    pub(crate) async fn await_outcome<T>(
+        &mut self,
+        mut outcome: impl Future<Output = T> + Unpin,
+        sent: Instant,
+        length: usize,
+    ) -> Option<T> {
+        if !self.session.port.standalone {
+            return self.alarm.before(sent + outcome_timeout(length), outcome).await;
+        }
+        if let Some(outcome) = self.alarm.before(sent + WATCH, &mut outcome).await {
+            return Some(outcome);
+        }
+        tokio::select! {
+            biased;
+            outcome = &mut outcome => return Some(outcome),
+            () = Box::pin(self.until_abandoned()) => {}
+        }
+        self.session.client.note_closed();
+        Some(outcome.await)
+    }
+
+    /// Ends when the client's input has ended. TCP delivers that end behind the requests, so they are read ahead.
+    async fn until_abandoned(&mut self) {
+        let most = MAX_READ_AHEAD.min(self.server.context.config.live().client_query_buffer_limit / 2);
+        // While a request is split, the input holds its parts.
+        while !self.recorded.is_split
+            && self.session.login.is_authenticated()
+            && (self.received() as u64) < most
+        {
+            if !matches!(poll_fn(|task| self.poll_take_in(task)).await, Ok(1..)) {
+                return;
+            }
+        }
+        while !self.socket.is_abandoned() {
+            sleep(WATCH).await;
+        }
+    }
+
+    /// Takes a failed send. The replies are discarded and the requests go on, unless they have waited for the client to read.
+    #[cold]
+    pub(super) fn tolerate(&mut self, error: io::Error) -> io::Result<()> {
+        let stalled_since = self.session.client.stalled_since.load(Relaxed);
+        let is_late = stalled_since > 0 && self.server.context.clock.now() >= stalled_since + LONG;
+        self.delay.has_failed_to_send = true;
+        // A backup is nothing but its reply.
+        if is_late || self.sends_backup() { Err(error) } else { Ok(()) }
+    }
+
+    /// Waits until the requests that [`Delay::holds`] may run, or drops them.
+    pub(super) async fn wait_out_hold(&mut self) {
+        if self.delay.was_long
+            && self.socket.is_abandoned()
+            && timeout(RESET, self.until_reset()).await.is_ok()
+        {
+            self.closing = true;
+            return;
+        }
+        self.server.fence.released(&self.server.context).await;
+        self.delay.end();
+    }
+
+    async fn until_reset(&self) {
+        while !self.delay.has_failed_to_send && !self.socket.is_reset() {
+            sleep(LOOK).await;
+        }
+    }
+
+    /// Whether the client of a blocking pop has given up, so that its element has to go back. A pop that finds one at once has met
+    /// no obstacle.
+    pub(crate) fn has_given_up_pop(&self, has_blocked: bool) -> bool {
+        let now = self.server.context.clock.now();
+        let is_prompt = self.delay.since.is_some_and(|since| now < since + LONG);
+        (has_blocked || !is_prompt) && self.socket.is_abandoned()
+    }
+}
+
+impl Authors for Server {
+    fn last_fenced(&self) -> u64 {
+        self.fence.last_client()
+    }
+
+    fn drop_if_closed(&self, author: u64) -> bool {
+        let Some(client) = self.context.clients.find(author) else { return true };
+        let has_closed = client.has_closed();
+        if has_closed {
+            client.kill();
+        }
+        has_closed
+    }
+}
+
+/// How long a connection has left its next requests waiting.
+#[derive(Default)]
+pub(crate) struct Delay {
+    /// When the last requests began; `None`: nothing has waited behind them.
+    since: Option<Millis>,
+    /// The next turn begins with the request that has waited, so no reply has gone out since.
+    is_repeat: bool,
+    /// They have waited for a script or a slow command. That may take long while all nodes are well.
+    has_met_work: bool,
+    was_long: bool,
+    /// A Unix socket shows its reset in no other way.
+    has_failed_to_send: bool,
+}
+
+impl Delay {
+    /// Nothing waits.
+    #[inline]
+    pub fn end(&mut self) {
+        self.since = None;
+        self.has_met_work = false;
+    }
+
+    /// A request waits. A client that has asked for a long one means what it has sent behind that.
+    #[inline]
+    pub fn note_wait(&mut self, awaited: &Awaited) {
+        self.is_repeat =
+            matches!(awaited, Awaited::Obstacle(obstacle) if !matches!(obstacle, Obstacle::Turn));
+        self.has_met_work |= awaited.may_be_long_work();
+        if let Awaited::Task(Task::Aside(_) | Task::Session(Verdict::Sleep(_))) = awaited {
+            self.end();
+        }
+    }
+
+    /// The request that waited has its reply.
+    #[inline]
+    pub fn note_answer(&mut self) {
+        self.is_repeat = false;
+    }
+
+    /// Whether the requests that a turn is about to begin have to [wait](Connection::wait_out_hold): for a reset, or behind the
+    /// [fence](crate::server::fence).
+    #[inline]
+    pub fn holds(&mut self, turn: &Turn<'_>, session: &Session, is_split: bool) -> bool {
+        let are_new = !is_split && !std::mem::take(&mut self.is_repeat);
+        self.was_long = are_new && self.is_long(turn);
+        if are_new {
+            self.since = Some(turn.now);
+            self.has_met_work = false;
+        }
+        // In this order: the fence opens again only when it has killed.
+        self.was_long || turn.server.fence.holds(&turn.server.context, turn.now) || session.client.is_killed()
+    }
+
+    /// Whether the last reply was late for another reason than work. A single node has no other.
+    #[inline]
+    fn is_long(&self, turn: &Turn<'_>) -> bool {
+        let Some(since) = self.since.filter(|since| turn.now >= since + LONG) else { return false };
+        let waited = Duration::from_millis(turn.now - since);
+        turn.view
+            .as_ref()
+            .is_some_and(|view| !self.has_met_work || !view.have_all_answered_for(waited, Instant::now()))
+    }
+}
