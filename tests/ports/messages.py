@@ -85,8 +85,8 @@ def committed_late(site: Site) -> list[str]:
     # This write is behind all of theirs.
     ask(site.standalone[0], "SET", "later", 1)
     stored = [publisher for publisher in [aside, *others] if ask(site.standalone[0], "EXISTS", publisher.key).value == "1"]
-    assert aside in stored, "nothing has committed late"
-    print(len(stored))
+    # A script that has yet to leave its leader's thread is given up with its client.
+    assert aside in stored and {publisher.way.name for publisher in stored} == set(CLUSTER_WRITERS), "too little has committed late"
     return [failure for publisher in [aside, *others] for failure in publisher.failures("abcdef" if publisher in stored else "")]
 
 

@@ -15,21 +15,16 @@ use std::io;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use slotcast_base::time::Millis;
-use slotcast_session::Session;
-use slotcast_session::verdict::Verdict;
 use slotcast_shard::forwarding::outbound::Authors;
 use slotcast_shard::log::piece::outcome_timeout;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::server::Server;
 use crate::server::connection::Connection;
-use crate::server::dispatch::step::{Obstacle, Task};
-use crate::server::dispatch::turn::Turn;
-use crate::server::wait::pending::{Awaited, Deferred};
+use crate::server::connection::delay::LONG;
+use crate::server::dispatch::step::Obstacle;
+use crate::server::wait::pending::Deferred;
 
-/// A client may have given up a request that took so long.
-const LONG: Millis = 500;
 /// A request that waits looks at its socket after so long, and then at least as often. Ordinary ones are answered before.
 const WATCH: Duration = Duration::from_millis(100);
 /// A client that has closed its socket answers a reply with a reset by then.
@@ -144,7 +139,7 @@ impl Connection {
         if is_late || self.sends_backup() { Err(error) } else { Ok(()) }
     }
 
-    /// Waits until the requests that [`Delay::holds`] may run, or drops them.
+    /// Waits until the requests that are [held](super::delay::Delay::holds) may run, or drops them.
     pub(super) async fn wait_out_hold(&mut self) {
         if self.delay.was_long
             && self.socket.is_abandoned()
@@ -184,69 +179,5 @@ impl Authors for Server {
             client.kill();
         }
         has_closed
-    }
-}
-
-/// How long a connection has left its next requests waiting.
-#[derive(Default)]
-pub(crate) struct Delay {
-    /// When the last requests began; `None`: nothing has waited behind them.
-    since: Option<Millis>,
-    /// The next turn begins with the request that has waited, so no reply has gone out since.
-    is_repeat: bool,
-    /// They have waited for a script or a slow command. That may take long while all nodes are well.
-    has_met_work: bool,
-    was_long: bool,
-    /// A Unix socket shows its reset in no other way.
-    has_failed_to_send: bool,
-}
-
-impl Delay {
-    /// Nothing waits.
-    #[inline]
-    pub fn end(&mut self) {
-        self.since = None;
-        self.has_met_work = false;
-    }
-
-    /// A request waits. A client that has asked for a long one means what it has sent behind that.
-    #[inline]
-    pub fn note_wait(&mut self, awaited: &Awaited) {
-        self.is_repeat =
-            matches!(awaited, Awaited::Obstacle(obstacle) if !matches!(obstacle, Obstacle::Turn));
-        self.has_met_work |= awaited.may_be_long_work();
-        if let Awaited::Task(Task::Aside(_) | Task::Session(Verdict::Sleep(_))) = awaited {
-            self.end();
-        }
-    }
-
-    /// The request that waited has its reply.
-    #[inline]
-    pub fn note_answer(&mut self) {
-        self.is_repeat = false;
-    }
-
-    /// Whether the requests that a turn is about to begin have to [wait](Connection::wait_out_hold): for a reset, or behind the
-    /// [fence](crate::server::fence).
-    #[inline]
-    pub fn holds(&mut self, turn: &Turn<'_>, session: &Session, is_split: bool) -> bool {
-        let are_new = !is_split && !std::mem::take(&mut self.is_repeat);
-        self.was_long = are_new && self.is_long(turn);
-        if are_new {
-            self.since = Some(turn.now);
-            self.has_met_work = false;
-        }
-        // In this order: the fence opens again only when it has killed.
-        self.was_long || turn.server.fence.holds(&turn.server.context, turn.now) || session.client.is_killed()
-    }
-
-    /// Whether the last reply was late for another reason than work. A single node has no other.
-    #[inline]
-    fn is_long(&self, turn: &Turn<'_>) -> bool {
-        let Some(since) = self.since.filter(|since| turn.now >= since + LONG) else { return false };
-        let waited = Duration::from_millis(turn.now - since);
-        turn.view
-            .as_ref()
-            .is_some_and(|view| !self.has_met_work || !view.have_all_answered_for(waited, Instant::now()))
     }
 }

@@ -12,6 +12,7 @@
 pub(crate) mod batch;
 mod closed;
 mod closing;
+mod delay;
 pub(crate) mod handshakes;
 pub(crate) mod input;
 mod limits;
@@ -43,7 +44,7 @@ use tokio::time::Sleep;
 use tracing::debug;
 
 use crate::server::connection::batch::Batch;
-use crate::server::connection::closed::Delay;
+use crate::server::connection::delay::Delay;
 use crate::server::connection::input::Input;
 use crate::server::connection::renaming::Renaming;
 use crate::server::connection::socket::Socket;
