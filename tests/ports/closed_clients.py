@@ -156,9 +156,9 @@ def room_taken(site: Site) -> Iterator[None]:
 
 @contextmanager
 def full_cache(site: Site) -> Iterator[None]:
-    """A large filter has to wait for evictions."""
-    site.single.call("CONFIG", "SET", "maxmemory", 20 * MEGABYTE, "maxmemory-policy", "allkeys-lru")
-    site.single.pipeline(("SET", f"filler{n}", "x" * 10_000) for n in range(2000))
+    """A large filter has to wait for very many evictions."""
+    site.single.call("EVAL", "for n = 1, 1500000 do redis.call('set', n, n) end", 0)
+    site.single.call("CONFIG", "SET", "maxmemory", site.single.info("memory")["used_memory"], "maxmemory-policy", "allkeys-lru")
     yield
     site.single.call("CONFIG", "SET", "maxmemory", 0)
 
@@ -192,6 +192,7 @@ CASES = {
     "a blocked WAIT": Case(nullcontext, ["Redis", *CLUSTER_WRITERS], runs=False, first="WAIT 9 0", endings=(CLOSES,)),
     "a resend": Case(silent_leader, STANDALONE[1:], runs=False, endings=ALL_ENDINGS),
     "a missing leader": Case(lambda site: silent_leader(site, is_noticed=True), READERS + STANDALONE[1:], runs=False, endings=ALL_ENDINGS),
+    "a read without a leader": Case(silent_leader, STANDALONE[1:], runs=False, first="GET @", endings=ALL_ENDINGS),
     "a lack of room": Case(room_taken, CLUSTER_WRITERS, runs=False, first="SETRANGE @ 1000000 a"),
-    "a full cache": Case(full_cache, ["single node"], runs=False, first="BF.RESERVE @ 0.01 8000000", endings=(CLOSES,)),
+    "a full cache": Case(full_cache, ["single node"], runs=False, first="BF.RESERVE @ 0.01 36000000", endings=(CLOSES,)),
 }

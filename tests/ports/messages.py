@@ -40,7 +40,7 @@ class Publisher:
 
     def failures(self, expected: str) -> list[str]:
         heard = ""
-        self.subscriber.socket.settimeout(20)
+        self.subscriber.socket.settimeout(10)
         try:
             while len(heard) < len(expected):
                 heard += self.subscriber.frame().plain()[2]

@@ -6,7 +6,8 @@
 //! - **No obstacle**: they run to the end, as in Redis, and replies that cannot be sent are discarded. Forwarding, replication,
 //!   publishing and other clients' work are no obstacles.
 //! - **An obstacle**, which is a pause, a missing leader, a lack of room or a resend: the end of the client's input counts as closed.
-//!   The request is dropped with all behind it, and the connection is freed. What a log has already still applies.
+//!   The request is dropped with all behind it, and the connection is freed. What a log has already still applies. All but a pause
+//!   count only after [`WATCH`], since evictions and planned handovers hold requests for milliseconds while all is well.
 //! - **A late reply**: the requests behind it are dropped if the client's system answers it with a reset. That of a client which has
 //!   only stopped sending does not.
 
@@ -34,6 +35,8 @@ const LOOK: Duration = Duration::from_millis(10);
 /// A waiting connection reads so many bytes of requests to find their end: what Linux buffers for a sender by default. The end of a
 /// longer pipeline stays unseen.
 const MAX_READ_AHEAD: u64 = 4 << 20;
+/// None reads ahead while all clients together hold so many bytes, or half of `maxmemory-clients`.
+const MAX_HELD: u64 = 128 << 20;
 
 impl Connection {
     /// Waits until an obstacle may be gone, or drops the request.
@@ -43,12 +46,18 @@ impl Connection {
             return Deferred::Close;
         }
         loop {
-            let deferred = match obstacle.conduct().may_be_dropped {
+            let is_resumable = obstacle.conduct().may_be_dropped;
+            let deferred = match is_resumable {
                 true => timeout(WATCH, self.overcome(obstacle, name)).await.ok(),
                 false => Some(self.overcome(obstacle, name).await),
             };
             if self.is_hindered(obstacle, begun.elapsed()) {
-                if deferred.is_none() && self.socket.has_unread() {
+                // Reading voids a leader's confirmation. Doing so each time would starve a client that keeps sending.
+                if (is_resumable || !self.deadlines.has_read_ahead)
+                    && self.may_read_ahead()
+                    && self.socket.has_unread()
+                {
+                    self.deadlines.has_read_ahead = true;
                     let _ = timeout(LOOK, self.until_abandoned()).await;
                 }
                 if self.close_if_abandoned() {
@@ -65,18 +74,25 @@ impl Connection {
     fn is_hindered(&self, obstacle: &Obstacle, waited: Duration) -> bool {
         let is_long = waited >= Duration::from_millis(LONG);
         match obstacle {
-            Obstacle::Pause | Obstacle::Room | Obstacle::Leader | Obstacle::Layout | Obstacle::Rejection => {
-                true
-            }
+            Obstacle::Pause => true,
+            Obstacle::Room | Obstacle::Leader | Obstacle::Layout | Obstacle::Rejection => self.age() >= WATCH,
             // These are ordinary for as long as the leader and the disks answer.
             Obstacle::Lease(shard) | Obstacle::ReadIndex(shard) => {
                 let before = self.routed_by.as_ref().and_then(|view| view.leader(shard.id));
-                is_long || self.server.context.view().and_then(|view| view.leader(shard.id)) != before
+                is_long
+                    || self.age() >= WATCH
+                        && self.server.context.view().and_then(|view| view.leader(shard.id)) != before
             }
             Obstacle::Fills(_) | Obstacle::Mirror(_) | Obstacle::Journal => is_long,
             // Work would hold up all clients of a Redis, which then runs what they have sent.
             Obstacle::Script | Obstacle::Lock(_) | Obstacle::Move | Obstacle::Turn => false,
         }
+    }
+
+    /// How long the request at hand has waited, for anything.
+    fn age(&self) -> Duration {
+        let now = self.server.context.clock.now();
+        Duration::from_millis(now.saturating_sub(self.deadlines.waits_since.unwrap_or(now)))
     }
 
     /// To be called at an obstacle. Returns whether the client has closed, in which case no further request of it begins.
@@ -103,30 +119,42 @@ impl Connection {
         if let Some(outcome) = self.alarm.before(sent + WATCH, &mut outcome).await {
             return Some(outcome);
         }
+        // It waits for work at the leader, unless its sender says otherwise.
+        self.delay.has_met_work = true;
         tokio::select! {
             biased;
             outcome = &mut outcome => return Some(outcome),
             () = Box::pin(self.until_abandoned()) => {}
         }
-        self.session.client.note_closed();
-        Some(outcome.await)
+        self.session.client.set_closed(true);
+        let outcome = outcome.await;
+        self.session.client.set_closed(false);
+        Some(outcome)
     }
 
     /// Ends when the client's input has ended. TCP delivers that end behind the requests, so they are read ahead.
     async fn until_abandoned(&mut self) {
-        let most = MAX_READ_AHEAD.min(self.server.context.config.live().client_query_buffer_limit / 2);
-        // While a request is split, the input holds its parts.
-        while !self.recorded.is_split
-            && self.session.login.is_authenticated()
-            && (self.received() as u64) < most
-        {
+        while self.may_read_ahead() {
             if !matches!(poll_fn(|task| self.poll_take_in(task)).await, Ok(1..)) {
                 return;
             }
+            self.count_memory(self.holdings.waiter);
         }
         while !self.socket.is_abandoned() {
             sleep(WATCH).await;
         }
+    }
+
+    /// Reading ahead must not bring a client to a limit at which it is closed.
+    fn may_read_ahead(&self) -> bool {
+        let context = &self.server.context;
+        let live = context.config.live();
+        let most_held = Some(live.client_memory() / 2).filter(|half| *half > 0).unwrap_or(MAX_HELD);
+        // While a request is split, the input holds its parts.
+        !self.recorded.is_split
+            && self.session.login.is_authenticated()
+            && (self.received() as u64) < MAX_READ_AHEAD.min(live.client_query_buffer_limit / 2)
+            && context.clients.held() < MAX_HELD.min(most_held)
     }
 
     /// Takes a failed send. The replies are discarded and the requests go on, unless they have waited for the client to read.
@@ -161,15 +189,19 @@ impl Connection {
     /// Whether the client of a blocking pop has given up, so that its element has to go back. A pop that finds one at once has met
     /// no obstacle.
     pub(crate) fn has_given_up_pop(&self, has_blocked: bool) -> bool {
-        let now = self.server.context.clock.now();
-        let is_prompt = self.delay.since.is_some_and(|since| now < since + LONG);
-        (has_blocked || !is_prompt) && self.socket.is_abandoned()
+        (has_blocked || self.age() >= Duration::from_millis(LONG)) && self.socket.is_abandoned()
     }
 }
 
 impl Authors for Server {
     fn last_fenced(&self) -> u64 {
         self.fence.last_client()
+    }
+
+    fn note_overdue(&self, author: u64) {
+        if let Some(client) = self.context.clients.find(author) {
+            client.last_overdue.store(self.context.clock.now(), Relaxed);
+        }
     }
 
     fn drop_if_closed(&self, author: u64) -> bool {

@@ -1,5 +1,6 @@
 //! Measures whether a connection's last reply was late, for [the rule for closed clients](super::closed).
 
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use slotcast_base::time::Millis;
@@ -18,11 +19,11 @@ pub const LONG: Millis = 500;
 #[derive(Default)]
 pub(crate) struct Delay {
     /// When the last requests began; `None`: nothing has waited behind them.
-    pub since: Option<Millis>,
+    since: Option<Millis>,
     /// The next turn begins with the request that has waited, so no reply has gone out since.
     is_repeat: bool,
     /// They have waited for a script or a slow command. That may take long while all nodes are well.
-    has_met_work: bool,
+    pub has_met_work: bool,
     /// The reply before the present turn was late.
     pub was_long: bool,
     /// A Unix socket shows its reset in no other way.
@@ -58,8 +59,8 @@ impl Delay {
     /// [fence](crate::server::fence).
     #[inline]
     pub fn holds(&mut self, turn: &Turn<'_>, session: &Session, is_split: bool) -> bool {
-        let are_new = !is_split && !std::mem::take(&mut self.is_repeat);
-        self.was_long = are_new && self.is_long(turn);
+        let are_new = turn.view.is_some() && !is_split && !std::mem::take(&mut self.is_repeat);
+        self.was_long = are_new && self.is_long(turn, session);
         if are_new {
             self.since = Some(turn.now);
             self.has_met_work = false;
@@ -68,13 +69,12 @@ impl Delay {
         self.was_long || turn.server.fence.holds(&turn.server.context, turn.now) || session.client.is_killed()
     }
 
-    /// Whether the last reply was late for another reason than work. A single node has no other.
+    /// Whether the last reply was late for another reason than work.
     #[inline]
-    fn is_long(&self, turn: &Turn<'_>) -> bool {
+    fn is_long(&self, turn: &Turn<'_>, session: &Session) -> bool {
         let Some(since) = self.since.filter(|since| turn.now >= since + LONG) else { return false };
         let waited = Duration::from_millis(turn.now - since);
-        turn.view
-            .as_ref()
-            .is_some_and(|view| !self.has_met_work || !view.have_all_answered_for(waited, Instant::now()))
+        let is_work = self.has_met_work && session.client.last_overdue.load(Relaxed) <= since;
+        !turn.view.as_ref().is_some_and(|view| is_work && view.have_all_answered_for(waited, Instant::now()))
     }
 }

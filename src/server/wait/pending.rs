@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use slotcast_base::id::GroupId;
+use slotcast_base::time::Millis;
 use slotcast_command::spec::Flags;
 use slotcast_session::entry::Entry;
 use slotcast_session::table::entry_of;
@@ -68,7 +69,7 @@ impl Run {
     }
 }
 
-/// Until when the request at hand waits.
+/// Until when the request at hand waits, and what its waits so far have done.
 #[derive(Clone, Copy, Default)]
 pub struct Deadlines {
     /// For a leader.
@@ -79,6 +80,10 @@ pub struct Deadlines {
     pub has_awaited_fills: bool,
     /// An earlier attempt may have written to some of its shards.
     pub is_partly_done: bool,
+    /// When it was first dispatched, by the node's clock.
+    pub waits_since: Option<Millis>,
+    /// Its connection has read on to find the end of its input.
+    pub has_read_ahead: bool,
 }
 
 /// The first request of a connection's input, while it waits.

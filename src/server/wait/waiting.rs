@@ -50,6 +50,7 @@ impl Connection {
         self.runnable = true;
         let (mark, client, conduct) =
             (self.output.len(), self.session.client.clone(), pending.awaited.conduct());
+        self.deadlines.waits_since.get_or_insert(client.last_active.load(Relaxed));
         let pushes = self.pushes(conduct.lets_pushes_pass && !self.holds_pushes());
         if conduct.is_blocked {
             client.block(true);

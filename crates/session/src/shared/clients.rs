@@ -33,6 +33,8 @@ pub struct Client {
     pub since: Millis,
     /// When it last sent a request (Unix ms).
     pub last_active: AtomicU64,
+    /// When a log last kept a forwarded request of it waiting (Unix ms); 0: never.
+    pub last_overdue: AtomicU64,
     /// Reply bytes its socket has not taken.
     pub unsent: AtomicU64,
     /// Memory that it takes.
@@ -143,12 +145,12 @@ impl Client {
         self.dismissed.load(Ordering::SeqCst)
     }
 
-    /// Its input has ended while a forwarded request of it was under way.
-    pub fn note_closed(&self) {
-        self.closed.store(true, Ordering::Release);
+    /// Says whether its input has ended, for as long as it waits for a forwarded request.
+    pub fn set_closed(&self, is_closed: bool) {
+        self.closed.store(is_closed, Ordering::Release);
     }
 
-    /// Whether the end of its input was [noted](Client::note_closed).
+    /// Whether the end of its input was [noted](Client::set_closed).
     pub fn has_closed(&self) -> bool {
         self.closed.load(Ordering::Acquire)
     }
@@ -321,6 +323,7 @@ impl Clients {
             }),
             killed: AtomicBool::new(false),
             dismissed: AtomicBool::new(false),
+            last_overdue: AtomicU64::new(0),
             closed: AtomicBool::new(false),
             waker: AtomicWaker::new(),
         })

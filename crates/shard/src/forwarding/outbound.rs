@@ -51,6 +51,8 @@ const MAX_LATE_PAUSE: Duration = Duration::from_secs(10);
 pub trait Authors {
     /// No write of a client with this id or a lower one may be sent any more.
     fn last_fenced(&self) -> u64;
+    /// A client's request has had no outcome in time, and no script is the reason.
+    fn note_overdue(&self, author: u64);
     /// A client's request has met an obstacle. Returns whether the client has closed, and then ends its connection.
     fn drop_if_closed(&self, author: u64) -> bool;
 }
@@ -374,6 +376,9 @@ impl Outbound {
             } else if now < since + outcome_timeout(errand.length()).max(patience) {
                 if errand.again.take_if(|again| *again <= now).is_some() {
                     due.push(*number);
+                    if let Some(author) = errand.piece.asker.author {
+                        authors.note_overdue(author);
+                    }
                 }
             } else if *number < QUESTIONS
                 && errand.was_sent
@@ -534,6 +539,8 @@ mod tests {
         fn last_fenced(&self) -> u64 {
             0
         }
+
+        fn note_overdue(&self, _: u64) {}
 
         fn drop_if_closed(&self, _: u64) -> bool {
             self.has_closed
