@@ -240,3 +240,16 @@ fn a_script_that_has_changed_its_thread_draws_anew_at_each_call() {
     let node = Node::start(&[]);
     assert_eq!(eval(&mut node.connect(), script), "(integer) 1");
 }
+
+#[test]
+fn neither_evals_nor_thousands_of_loads_evict_a_loaded_script() {
+    let node = Node::start(&[]);
+    let mut client = node.connect();
+    let sha = client.ask("SCRIPT LOAD return(7)").replace('"', "");
+    for n in 0..2001 {
+        eval(&mut client, &format!("return {n}"));
+        client.ask(&format!("SCRIPT LOAD return(-{n})"));
+    }
+    assert_eq!(client.ask(&format!("EVALSHA {sha} 0")), "(integer) 7");
+    assert!(client.ask("INFO memory").contains("number_of_cached_scripts:4002"));
+}

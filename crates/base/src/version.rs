@@ -251,6 +251,10 @@ pub const PEER_OPINIONS: u16 = 7;
 
 /// A leader tells why a write waits (`Outcome::NoRoom`, `Outcome::Queued`).
 pub const WAIT_REASONS: u16 = 8;
+// Version 8: shards and their logs
+
+/// The script cache, its snapshots and migrations (`Piece::Script`) tell loaded scripts from the texts of `EVAL`.
+pub const SCRIPT_ORIGINS: u16 = 8;
 
 /// For tests of upgrades: the version that a process is to understand at most, as one of an earlier release would.
 const LIMIT: &str = "SLOTCAST_VERSION";

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use slotcast_lua::sources::sha_of;
 use slotcast_testkit::client::connect;
 
 use super::{Plain, leader, start};
@@ -37,6 +38,20 @@ fn scripts_take_several_shards_for_one_redis_or_are_refused() {
     no_script_takes_one_shard_for_all(&cluster);
     a_text_is_known_for_all_keys(&cluster);
     calls_are_counted_once_where_the_client_is(&cluster);
+}
+
+#[test]
+fn evals_evict_no_loaded_script() {
+    let cluster = start("loaded-scripts", &["--cluster-shards", "1", "--durability", "memory"]);
+    let mut client = Plain::at(&cluster, 1);
+    let loaded = client.ask("SCRIPT LOAD return~'loaded'");
+    let [queued, sent] = [&b"return 'queued'"[..], b"return 'sent'"].map(sha_of);
+    client.says(
+        &format!("MULTI; EVAL return~'sent' 0; SCRIPT LOAD return~'queued'; EVALSHA {sent} 0; EXEC"),
+        &format!("OK; QUEUED; QUEUED; QUEUED; [sent {queued} sent]"),
+    );
+    client.ask(&Vec::from_iter((0..2000).map(|n| format!("EVAL return~{n} 1 k"))).join(";"));
+    client.says(&format!("SCRIPT EXISTS {loaded} {queued} {sent}"), "[1 1 0]");
 }
 
 fn no_script_takes_one_shard_for_all(cluster: &Cluster) {

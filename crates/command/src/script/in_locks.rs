@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use slotcast_keyspace::locked::{Execution, Locked, Lookups, Needs};
 use slotcast_lua::libraries::Libraries;
-use slotcast_lua::sources::{Sha, sha_of};
+use slotcast_lua::sources::{Origin, Sha, sha_of};
 use slotcast_wire::args::Args;
 use slotcast_wire::reply::Reply;
 use slotcast_wire::slot::slot_of;
@@ -17,7 +17,7 @@ use crate::spec::Command;
 impl Texts for Locked<'_> {
     fn remember(&mut self, text: &[u8]) -> Sha {
         match self.execution {
-            Execution::Alone => self.keyspace().scripts.add(text),
+            Execution::Alone => self.keyspace().scripts.add(text, Origin::Eval),
             // What a shard knows changes only by its log.
             _ => sha_of(text).into(),
         }

@@ -9,7 +9,7 @@ use slotcast_keyspace::memory::record::Record;
 use slotcast_keyspace::types::value::ValueRef;
 use slotcast_lua::logged::interpreter::{self, Call};
 use slotcast_lua::program::Program;
-use slotcast_lua::sources::Sha;
+use slotcast_lua::sources::{Origin, Sha};
 use slotcast_wire::args::Args;
 use slotcast_wire::number::parse_i64;
 use slotcast_wire::reply::{Proto, Reply};
@@ -47,7 +47,7 @@ pub(super) fn evalsha_ro(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Repl
 fn run_text(keys: &mut Locked<'_>, args: Args<'_>, only_reads: bool, reply: &mut Reply<'_>) -> Outcome {
     let count = number_of_keys(args, CommandError::NOT_INTEGER)?;
     let text = args.at(1);
-    let sha = keys.keyspace().scripts.add(text);
+    let sha = keys.keyspace().scripts.add(text, Origin::Eval.under(keys.rules));
     run_script(keys, (args, count), (&sha, text), only_reads, reply)
 }
 

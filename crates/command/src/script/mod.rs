@@ -15,7 +15,7 @@ use slotcast_base::version;
 use slotcast_keyspace::locked::Locked;
 use slotcast_lua::logged::interpreter;
 use slotcast_lua::script::check;
-use slotcast_lua::sources::sha_of;
+use slotcast_lua::sources::{Origin, sha_of};
 use slotcast_wire::args::Args;
 use slotcast_wire::reply::Reply;
 
@@ -120,7 +120,7 @@ fn load(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome
         interpreter::check(&sha_of(text).into(), text)
     };
     checked.map_err(|error| CommandError(error.into()))?;
-    reply.bulk(keys.keyspace().scripts.add(text).as_bytes());
+    reply.bulk(keys.keyspace().scripts.add(text, Origin::Load.under(keys.rules)).as_bytes());
     Ok(())
 }
 

@@ -306,7 +306,7 @@ pub const RECORDS: Form = Form {
     record: put_record,
     slice: put_slice,
     functions: put_library,
-    script: |_, _| {},
+    script: |_, _, _| {},
 };
 
 /// See [`Form::slice`]. Nothing else may come between the slices of a record.

@@ -35,7 +35,7 @@ const LOCK_PATIENCE: Duration = Duration::from_millis(2);
 const ENDED: Lost = Lost("it has ended");
 
 /// As a snapshot's items, but for the scripts that EVALSHA knows: a single node forgets them when it stops, as Redis does.
-pub const WITHOUT_SCRIPTS: Form = Form { script: |_, _| {}, ..ITEMS };
+pub const WITHOUT_SCRIPTS: Form = Form { script: |_, _, _| {}, ..ITEMS };
 
 /// Cuts all databases of a shard. To be called between two changes, by the thread that makes them. After one that has stalled
 /// it is [patient](Cut::patient).
@@ -147,7 +147,9 @@ impl Cut {
     pub fn with_scripts(mut self, first: &Keyspace) -> Cut {
         let mut scripts = Vec::new();
         first.libraries.all().iter().for_each(|library| (self.form.functions)(&library.text, &mut scripts));
-        first.scripts.all().iter().for_each(|text| (self.form.script)(text, &mut scripts));
+        for (text, origin) in first.scripts.all() {
+            (self.form.script)(&text, origin, &mut scripts);
+        }
         self.rest = scripts.into();
         self
     }

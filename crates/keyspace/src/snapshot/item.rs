@@ -6,6 +6,8 @@
 
 use slotcast_base::codec::{Malformed, put_bytes, put_u32, read_bytes, read_u32, take};
 use slotcast_base::time::Millis;
+use slotcast_base::version::{self, understood};
+use slotcast_lua::sources::Origin;
 
 use crate::memory::record::Record;
 use crate::types::value::ValueRef;
@@ -14,6 +16,8 @@ use crate::types::value::ValueRef;
 const STRING: u8 = 0;
 const PART: u8 = 2;
 const SLOT: u8 = 3;
+const EVAL_SCRIPT: u8 = 252;
+const LOADED_SCRIPT: u8 = 253;
 const LIBRARY: u8 = 254;
 const SCRIPT: u8 = 255;
 
@@ -32,7 +36,7 @@ pub struct Form {
     /// Appends the text of a library of functions.
     pub functions: fn(&[u8], &mut Vec<u8>),
     /// Appends a script's text.
-    pub script: fn(&[u8], &mut Vec<u8>),
+    pub script: fn(&[u8], Origin, &mut Vec<u8>),
 }
 
 /// As a snapshot's items.
@@ -53,8 +57,13 @@ fn put_library(text: &[u8], out: &mut Vec<u8>) {
     put_bytes(out, text);
 }
 
-fn put_script(text: &[u8], out: &mut Vec<u8>) {
-    out.push(SCRIPT);
+/// Only entries of [`version::SCRIPT_ORIGINS`] give a text a known origin, so an older node never gets the newer items.
+fn put_script(text: &[u8], origin: Origin, out: &mut Vec<u8>) {
+    out.push(match origin {
+        Origin::Eval => EVAL_SCRIPT,
+        Origin::Load => LOADED_SCRIPT,
+        Origin::Unknown => SCRIPT,
+    });
     put_bytes(out, text);
 }
 
@@ -125,7 +134,7 @@ pub enum Item<'a> {
     /// A library of functions.
     Library(&'a [u8]),
     /// A script.
-    Script(&'a [u8]),
+    Script(&'a [u8], Origin),
 }
 
 /// What records have in common.
@@ -148,7 +157,12 @@ impl<'a> Item<'a> {
             Ok([STRING]) => Head::read(&mut at).and_then(|head| Ok(Item::String(head, read_bytes(&mut at)?))),
             Ok([PART]) => read_bytes(&mut at).and_then(|one| Ok(Item::Part(one, read_bytes(&mut at)?))),
             Ok([LIBRARY]) => read_bytes(&mut at).map(Item::Library),
-            Ok([SCRIPT]) => read_bytes(&mut at).map(Item::Script),
+            Ok([SCRIPT]) => read_bytes(&mut at).map(|text| Item::Script(text, Origin::Unknown)),
+            Ok([EVAL_SCRIPT | LOADED_SCRIPT]) if understood() < version::SCRIPT_ORIGINS => {
+                return Err(Malformed);
+            }
+            Ok([EVAL_SCRIPT]) => read_bytes(&mut at).map(|text| Item::Script(text, Origin::Eval)),
+            Ok([LOADED_SCRIPT]) => read_bytes(&mut at).map(|text| Item::Script(text, Origin::Load)),
             Ok([number]) => Head::read(&mut at).map(|head| Item::Collection(number, head)),
         };
         // Lengths fail in one way only: by bytes that are not there.

@@ -109,7 +109,7 @@ impl<K: Borrow<Keyspace>> Reader<K> {
                 Ok(_) => {}
                 Err(error) => tracing::error!(error, "a library of functions cannot be loaded any more"),
             },
-            Item::Script(text) => drop(self.keyspace.borrow().scripts.add(text)),
+            Item::Script(text, origin) => drop(self.keyspace.borrow().scripts.add(text, origin)),
             Item::Slot(..) | Item::Part(..) => return Err(Malformed),
         }
         Ok(())
@@ -157,7 +157,7 @@ pub const HASHES: Form = Form {
         None
     },
     functions: |_, _| {},
-    script: |_, _| {},
+    script: |_, _, _| {},
 };
 
 fn put_hash(record: &Record, out: &mut Vec<u8>) {

@@ -82,17 +82,18 @@ impl Scripts {
         let (mut scripts, mut libraries, mut counted) = (HashSet::new(), HashMap::new(), Self::default());
         // A single node's databases share those of the first.
         for keyspace in context.keyspaces.load().values() {
-            for (sha, bytes) in keyspace.scripts.sizes() {
-                counted.script_bytes += bytes as u64;
-                scripts.insert(sha);
-            }
+            let usage = keyspace.scripts.usage();
+            counted.script_bytes += usage.bytes as u64;
+            counted.scripts = counted.scripts.max(usage.scripts);
+            // INFO must not walk all loaded scripts. Where several shards have thousands, the count is a lower bound.
+            scripts.extend(keyspace.scripts.recent());
             for library in keyspace.libraries.all() {
                 counted.function_bytes += library.text.len() as u64;
                 libraries.insert(library.name.clone(), library.functions.len());
             }
         }
         Self {
-            scripts: scripts.len(),
+            scripts: scripts.len().max(counted.scripts),
             libraries: libraries.len(),
             functions: libraries.values().sum(),
             ..counted

@@ -9,6 +9,7 @@ use slotcast_base::log_clock::Shift;
 use slotcast_command::spec::Run;
 use slotcast_keyspace::memory::slot::KeyVersion;
 use slotcast_keyspace::reclaim::eviction::Cause;
+use slotcast_lua::sources::Origin;
 use slotcast_wire::reply::{Proto, Reply};
 use slotcast_wire::request::{self, Limits, Request, RequestParser};
 
@@ -143,7 +144,9 @@ impl ShardMachine {
                 let Ok(requests) = effects.requests() else {
                     return entry.stop_at("an unknown form of a script's writes".into());
                 };
-                effects.texts.iter().for_each(|text| _ = self.shard.keyspace.scripts.add(text));
+                for text in &effects.texts {
+                    self.shard.keyspace.scripts.add(text, Origin::Eval.under(entry.rules));
+                }
                 let occasion = Occasion { now: effects.now, seed: effects.seed, ..occasion };
                 // They are one request to their client, and get one lap.
                 let stopwatch = std::mem::take(&mut entry.stopwatch);

@@ -4,6 +4,7 @@ use slotcast_base::codec::Malformed;
 use slotcast_base::id::TransferId;
 use slotcast_command::needs::needs as needs_of;
 use slotcast_keyspace::locked::Needs;
+use slotcast_lua::sources::Origin;
 use slotcast_raft::machine::TooNew;
 use slotcast_wire::reply::{Proto, Reply};
 
@@ -121,6 +122,10 @@ impl ShardMachine {
                 let is_same = version == 0 || keyspace.version(slot) == version;
                 Ok(is_same.then_some(()).ok_or(Malformed))
             }
+            Ok(Piece::Script { is_loaded, text, .. }) => {
+                keyspace.scripts.add(text, if is_loaded { Origin::Load } else { Origin::Eval });
+                Ok(Ok(()))
+            }
             Ok(Piece::Function(_, name, sha)) => {
                 let library = keyspace.libraries.find_logged(name);
                 let is_same = library.as_ref().map_or("", |(library, _)| &library.sha).as_bytes() == sha;
@@ -237,6 +242,27 @@ mod tests {
     }
 
     #[test]
+    fn scripts_keep_their_origins_in_migrations_and_snapshots() {
+        let source = Copy::new(1);
+        source.shard.keyspace.scripts.add(b"return 1", Origin::Load);
+        source.shard.keyspace.scripts.add(b"return 2", Origin::Eval);
+        let all = source.shard.keyspace.scripts.all();
+        // A merge, a split, a plain move, and a split before version 8.
+        for (slots, is_new, version, arriving) in
+            [(1, false, 8, 2), (2, true, 8, 1), (2, false, 8, 0), (2, true, 7, 0)]
+        {
+            let (mut departure, _puller) = Departure::new(ID);
+            departure.lends_functions = is_new;
+            departure.may_empty_the_shard(slots, version);
+            departure.copy(&source.shard.keyspace, slot_of(b"a"));
+            let mut target = Copy::new(2);
+            let step = TransferStep::Take { number: 0, pieces: &departure.pull().unwrap() };
+            assert_eq!(target.step(&step), TransferState::Open(1));
+            assert_eq!(target.restored().shard.keyspace.scripts.all(), all[..arriving]);
+        }
+    }
+
+    #[test]
     fn a_transfer_that_an_import_has_overtaken_moves_no_slot() {
         let (mut giver, mut taker) = (Copy::new(1), Copy::new(2));
         let _puller = giver.depart(false);
@@ -290,7 +316,7 @@ mod tests {
         giver.transaction(1_010, &["set {a}2 x", "dbsize"]);
         let version = giver.shard.lock(&Needs::Everything, 1_010).version(b"{a}2");
         giver.execute(1_010, &format!("set {{a}}2 compared ifversion {version}"));
-        let sha = giver.shard.keyspace.scripts.add(b"return(redis.call('incr',KEYS[1]))");
+        let sha = giver.shard.keyspace.scripts.add(b"return(redis.call('incr',KEYS[1]))", Origin::Load);
         giver.execute(1_020, &format!("evalsha {sha} 1 {{a}}count"));
         giver.apply(1_060, |entry| proposal::put_expire(&["{a}1"], entry));
         assert_eq!(taker.step(&TransferStep::Take { number: 0, pieces: &first }), TransferState::Open(1));

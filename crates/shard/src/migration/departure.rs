@@ -21,6 +21,7 @@ use slotcast_keyspace::rdb::payload::dump_libraries;
 use slotcast_keyspace::reclaim::eviction::Cause;
 use slotcast_keyspace::snapshot::ahead::Lost;
 use slotcast_keyspace::snapshot::cut::{Cut, cut_slot};
+use slotcast_lua::sources::Origin;
 use slotcast_tracking::slots::Slots;
 use slotcast_wire::args::{Args, OwnedArgs};
 use slotcast_wire::slot::slot_of;
@@ -57,7 +58,7 @@ pub struct Departure {
     /// Scripts that the taker has been given.
     lent: BTreeSet<Box<[u8]>>,
     lost: Option<&'static str>,
-    /// Whether the taker is still to get the functions: it is new.
+    /// Whether the taker is still to get the functions and the loaded scripts: it is new.
     pub lends_functions: bool,
     /// See [`Departure::may_empty_the_shard`]: the shard's slots that are not copied yet, and the cluster's version.
     slots_left: Option<(usize, u16)>,
@@ -116,13 +117,33 @@ impl Departure {
         self.slots.insert(slot);
         if std::mem::take(&mut self.lends_functions) {
             self.lend_functions(keyspace, slot, true);
+            if self.slots_left.is_some_and(|(_, version)| version >= version::SCRIPT_ORIGINS) {
+                for (text, origin) in keyspace.scripts.all() {
+                    if origin != Origin::Eval {
+                        self.lend_script(slot, &text, origin);
+                    }
+                }
+            }
         }
         self.slots_left = self.slots_left.map(|(slots, version)| (slots.saturating_sub(1), version));
         if let Some((_, version)) = self.slots_left.take_if(|(slots, _)| *slots == 0) {
             self.lend_functions(keyspace, slot, false);
-            for text in keyspace.scripts.all() {
-                self.lend(keyspace, slot, version, &[b"SCRIPT", b"LOAD", &text]);
+            for (text, origin) in keyspace.scripts.all() {
+                if version >= version::SCRIPT_ORIGINS {
+                    self.lend_script(slot, &text, origin);
+                } else {
+                    self.lend(keyspace, slot, version, &[b"SCRIPT", b"LOAD", &text]);
+                }
             }
+        }
+    }
+
+    /// Adds a text to the target shard's script cache. It does not count against the backlog's limit.
+    fn lend_script(&mut self, slot: u16, text: &[u8], origin: Origin) {
+        let before = self.waiting();
+        if self.make_room() {
+            Piece::Script { slot, is_loaded: origin != Origin::Eval, text }.put(&mut self.pieces);
+            self.max_backlog += self.waiting() - before;
         }
     }
 

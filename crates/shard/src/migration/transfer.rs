@@ -14,6 +14,8 @@
 //!          | 1 | slot u16 | version u32 | lineage u64 | length u32 | entry    what has been executed there since
 //!          | 2 | slot u16 | length u32 | name | length u32 | sha    the function that the next entry calls
 //!          | 3 | slot u16 | length u32 | items           more of a slot that came without its records (since version 5)
+//!          | 4 | slot u16 | length u32 | text            a text of EVAL for the script cache (since version 8)
+//!          | 5 | slot u16 | length u32 | text            a loaded script (since version 8)
 //! ```
 //! An entry of a piece has one unit, with the time, the seed and the lineage that it was executed with, and the version that
 //! the slot had then. If the taker comes to another one, or has another function of that name, it would not do the same, and
@@ -31,6 +33,8 @@ const SLOT: u8 = 0;
 const ENTRY: u8 = 1;
 const FUNCTION: u8 = 2;
 const MORE: u8 = 3;
+const EVAL_SCRIPT: u8 = 4;
+const LOADED_SCRIPT: u8 = 5;
 
 /// What a log says of a transfer.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -141,6 +145,15 @@ pub enum Piece<'a> {
     },
     /// What is executed next in a slot calls this function, of a library with this SHA1; none: the giver had no such function.
     Function(u16, &'a [u8], &'a [u8]),
+    /// A text for the target's script cache. It is not compiled again, as thousands may come in one entry.
+    Script {
+        /// The slot with which it travels.
+        slot: u16,
+        /// Whether it counts as stored by SCRIPT LOAD.
+        is_loaded: bool,
+        /// The script's source.
+        text: &'a [u8],
+    },
 }
 
 impl Piece<'_> {
@@ -158,6 +171,11 @@ impl Piece<'_> {
                 put_u32(out, *version);
                 out.extend_from_slice(&lineage.to_le_bytes());
                 put_bytes(out, entry);
+            }
+            Piece::Script { slot, is_loaded, text } => {
+                out.push(if *is_loaded { LOADED_SCRIPT } else { EVAL_SCRIPT });
+                out.extend_from_slice(&slot.to_le_bytes());
+                put_bytes(out, text);
             }
             Piece::Function(slot, name, sha) => {
                 out.push(FUNCTION);
@@ -181,6 +199,9 @@ impl Piece<'_> {
                 lineage: u64::from_le_bytes(take(from)?),
                 entry: read_bytes(from)?,
             }),
+            EVAL_SCRIPT | LOADED_SCRIPT if understood() >= version::SCRIPT_ORIGINS => {
+                Ok(Piece::Script { slot, is_loaded: kind == LOADED_SCRIPT, text: read_bytes(from)? })
+            }
             FUNCTION => Ok(Piece::Function(slot, read_bytes(from)?, read_bytes(from)?)),
             _ => Err(Malformed),
         }

@@ -18,7 +18,7 @@ use slotcast_keyspace::memory::slot::KeyVersion;
 use slotcast_keyspace::overlay::{Fingerprint, Overlay, Spare};
 use slotcast_keyspace::territory::Cover;
 use slotcast_lua::libraries::Libraries;
-use slotcast_lua::sources::{Sha, sha_of};
+use slotcast_lua::sources::{Origin, Sha, sha_of};
 use slotcast_wire::reply::Reply;
 use slotcast_wire::slot::{SLOTS, slot_of};
 
@@ -307,7 +307,10 @@ impl Draft {
         }
         let (overlay, beneath) = (self.overlay(), &**self.beneath());
         if is_about_texts && !self.has_own_texts {
-            beneath.scripts.all().iter().for_each(|text| _ = overlay.keyspace().scripts.add(text));
+            overlay.keyspace().scripts.copy_from(&beneath.scripts);
+            for (_, text) in &self.texts {
+                overlay.keyspace().scripts.add(text, Origin::Eval.under(self.head.rules));
+            }
             // They were accepted together before.
             beneath
                 .libraries
@@ -360,10 +363,11 @@ impl Draft {
 
     /// See [`Texts::remember`](slotcast_command::script::source::Texts::remember).
     pub fn remember(&mut self, text: &[u8]) -> Sha {
+        let origin = Origin::Eval.under(self.head.rules);
         // Looking a text up costs less than its SHA1.
         let sha = self.overlays[&0]
             .get()
-            .map_or_else(|| sha_of(text).into(), |overlay| overlay.keyspace().scripts.add(text));
+            .map_or_else(|| sha_of(text).into(), |overlay| overlay.keyspace().scripts.add(text, origin));
         let scripts = &self.shard.keyspace.scripts;
         if scripts.find(sha.as_bytes(), false).is_none() || scripts.is_aging(&sha) {
             self.lend(&sha, || text.into());

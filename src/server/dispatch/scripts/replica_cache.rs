@@ -6,6 +6,7 @@
 
 use slotcast_command::execute::answer_nowhere;
 use slotcast_command::script::run::Caller;
+use slotcast_lua::sources::Origin;
 use slotcast_session::entry::Entry;
 use slotcast_wire::args::Args;
 
@@ -32,7 +33,7 @@ pub fn on_replica_scripts(
             answer_nowhere(entry.command, args, &mut client.reply());
             match subcommand {
                 _ if client.out.get(mark) == Some(&b'-') => {}
-                "load" => drop(turn.server.replica_scripts.add(args.at(2))),
+                "load" => drop(turn.server.replica_scripts.add(args.at(2), Origin::Load)),
                 _ => turn.server.replica_scripts.clear(),
             }
         }

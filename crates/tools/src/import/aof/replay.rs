@@ -25,6 +25,7 @@ use slotcast_keyspace::rdb::dialect::Dialect;
 use slotcast_keyspace::types::producers::Retention;
 use slotcast_lua::logged::interpreter::{self, Call};
 use slotcast_lua::program::Program;
+use slotcast_lua::sources;
 use slotcast_wire::args::{Args, OwnedArgs};
 use slotcast_wire::number::parse_i64;
 use slotcast_wire::reply::{Proto, Reply};
@@ -204,7 +205,8 @@ impl<'k> Replay<'k> {
     /// Redis before 5 logs a script itself instead of its writes, and so does 6 with `lua-replicate-commands no`.
     fn run_script(&mut self, command: &Command, args: Args<'_>, reply: &mut Reply<'_>) -> Result<(), String> {
         let (sha, text) = match command.name {
-            "eval" => (self.first.scripts.add(args.at(1)), args.at(1).into()),
+            // Those versions evict no script, so an EVALSHA may follow after any number of other texts.
+            "eval" => (self.first.scripts.add(args.at(1), sources::Origin::Load), args.at(1).into()),
             _ => self.first.scripts.find(args.at(1), true).ok_or("its script is not in the file")?,
         };
         let given: Vec<&[u8]> = args.from(3).iter().collect();
