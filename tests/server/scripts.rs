@@ -253,3 +253,34 @@ fn neither_evals_nor_thousands_of_loads_evict_a_loaded_script() {
     assert_eq!(client.ask(&format!("EVALSHA {sha} 0")), "(integer) 7");
     assert!(client.ask("INFO memory").contains("number_of_cached_scripts:4002"));
 }
+
+#[test]
+fn a_script_that_begins_again_gets_its_clock_readings_again() {
+    let node = Node::start(&[]);
+    // INFO moves the script to its own thread. With other readings its SET would differ, which ends it.
+    let script = "local function spin()
+            local start = os.clock()
+            for turns = 1, 1e6 do
+                if os.clock() - start > 0.002 then return string.format('%.6f %d', start, turns) end
+            end
+            error('the clock stands still')
+        end
+        local first = spin()
+        redis.call('set', 'a', first)
+        redis.call('info', 'server')
+        return spin() > first and redis.call('get', 'a') == first";
+    assert_eq!(eval(&mut node.connect(), script), "(integer) 1");
+}
+
+#[test]
+fn time_stands_still_until_a_script_is_busy() {
+    let node = impatient();
+    let script = "local function now() local t = redis.call('time') return t[1] * 1000 + t[2] / 1000 end
+        redis.call('incr', 'runs')
+        local start = now()
+        for _ = 1, 1e6 do
+            local passed = now() - start
+            if passed > 0 then return passed >= 20 and redis.call('get', 'runs') end
+        end";
+    assert_eq!(eval(&mut node.connect(), script), "\"1\"");
+}

@@ -49,10 +49,15 @@ impl Clock {
 
     /// The process's time: the machine's at the start, and what has passed since. For durations.
     pub fn now(&self) -> Millis {
+        self.now_micros() / 1000
+    }
+
+    /// The process's time in microseconds.
+    pub fn now_micros(&self) -> u64 {
         match self {
-            Clock::System => (BEGUN.0 + uptime().saturating_sub(BEGUN.1).as_micros() as u64) / 1000,
+            Clock::System => BEGUN.0 + uptime().saturating_sub(BEGUN.1).as_micros() as u64,
             Clock::Simulated { base, start } | Clock::Told { base, start, .. } => {
-                base + start.elapsed().as_millis() as u64
+                base * 1000 + start.elapsed().as_micros() as u64
             }
         }
     }

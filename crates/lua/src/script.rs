@@ -19,8 +19,8 @@ pub struct Call<'a> {
     pub arguments: &'a [&'a [u8]],
     /// Where its random numbers begin.
     pub seed: u64,
-    /// The moment it runs at, in milliseconds.
-    pub now: u64,
+    /// Answers `os.clock`, in microseconds.
+    pub clock: &'a dyn Fn() -> u64,
     /// Bytes of its result, at most.
     pub limit: usize,
     /// When it is stopped.
@@ -60,13 +60,13 @@ pub enum Ended {
 /// that is stopped may have changed them halfway, so its library starts afresh.
 pub fn run(
     program: Program<'_>,
-    &Call { keys, arguments, seed, now, limit, patience }: &Call<'_>,
+    &Call { keys, arguments, seed, clock, limit, patience }: &Call<'_>,
     answer: &mut Answer<'_>,
     reply: &mut Reply<'_>,
 ) -> Result<(), Ended> {
     let answer =
         &mut |request: Args<'_>, proto: Proto, out: &mut Vec<u8>| answer(request, proto, out).is_ok();
-    let running = Running::new(answer, seed, now).until(patience.until, patience.is_killed.as_deref());
+    let running = Running::new(answer, seed, clock).until(patience.until, patience.is_killed.as_deref());
     let mark = reply.mark();
     interpreter::run(program, [keys, arguments], &running, limit, reply).map_err(|error| {
         reply.truncate(mark);
@@ -101,8 +101,14 @@ mod tests {
     fn run_with(program: Program<'_>, until: Option<Instant>) -> String {
         let (is_killed, mut out) = (Arc::new(AtomicBool::new(false)), Vec::new());
         let patience = &Patience { until, is_killed: Some(is_killed.clone()) };
-        let call =
-            Call { keys: &[b"key"], arguments: &[b"", b"\0"], seed: 1, now: 5_000, limit: 1 << 20, patience };
+        let call = Call {
+            keys: &[b"key"],
+            arguments: &[b"", b"\0"],
+            seed: 1,
+            clock: &|| 5_000_000,
+            limit: 1 << 20,
+            patience,
+        };
         let mut is_stopped = false;
         let answer = &mut |request: Args<'_>, proto: Proto, out: &mut Vec<u8>| {
             assert!(!is_stopped, "a script has gone on");

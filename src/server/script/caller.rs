@@ -2,6 +2,7 @@
 
 use std::borrow::Borrow;
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use slotcast_base::metrics::calls::Calls;
@@ -193,6 +194,14 @@ impl<N: Borrow<Server>, S: Borrow<Session>> Caller for Client<N, S> {
 
     fn with_remedy(&self, error: CommandError) -> CommandError {
         with_remedy(error, &self.server.borrow().context, self.session.borrow().port)
+    }
+
+    fn now_micros(&self) -> u64 {
+        self.server.borrow().context.clock.now_micros()
+    }
+
+    fn busy_threshold(&self) -> Duration {
+        self.server.borrow().context.config.live().busy_reply_threshold
     }
 
     fn user(&self) -> &[u8] {

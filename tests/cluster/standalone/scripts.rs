@@ -123,6 +123,21 @@ fn long_scripts_get_to_their_end_and_hold_up_only_their_keys() {
         lifetime *= 2;
     }
     keys_that_keep_expiring_do_not_starve_a_script(&cluster);
+    a_time_budget_ends_a_script(&cluster);
+}
+
+/// The budget is longer than the first attempt may take.
+fn a_time_budget_ends_a_script(cluster: &Cluster) {
+    let spin =
+        "local start = os.clock() for _ = 1, 1e7 do if os.clock() - start > 0.015 then return 'done' end end";
+    let write = eval(&format!("redis.call('incr', KEYS[1]) {spin}"), "1 budget");
+    let read = eval(spin, "1 budget").replace("EVAL", "EVAL_RO");
+    for node in 0..NODES {
+        let mut client = Plain::at(cluster, node);
+        client.says(&write, "done");
+        client.says(&read, "done");
+        client.says(&format!("MULTI; {write}; GETDEL budget; EXEC"), "OK; QUEUED; QUEUED; [done 2]");
+    }
 }
 
 /// Fewer instructions than Lua runs between two looks at the clock.

@@ -7,6 +7,7 @@ pub mod function;
 mod heard;
 mod in_locks;
 mod logged;
+mod readings;
 pub mod run;
 pub mod source;
 pub mod tally;

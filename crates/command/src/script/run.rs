@@ -2,6 +2,7 @@
 //!
 //! What a script may call is decided here. Where that is executed is the [`Stage`]'s affair, and who asks the [`Caller`]'s.
 
+use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -26,6 +27,7 @@ use crate::keys::databases::{database, named};
 use crate::needs::needs;
 use crate::reply_limit::{MAX_REPLY, share_limit};
 use crate::script::heard::{Heard, Strayed};
+use crate::script::readings::Readings;
 use crate::script::source::{Script, Texts, is_function};
 use crate::script::tally::{Statistics, Tally};
 use crate::spec::{Command, Flags, Run};
@@ -130,6 +132,10 @@ pub trait Caller: Statistics {
     fn rewritten(&self, _: Args<'_>) -> Option<OwnedArgs> {
         None
     }
+    /// The node's time in microseconds, which never jumps.
+    fn now_micros(&self) -> u64;
+    /// `busy-reply-threshold`.
+    fn busy_threshold(&self) -> Duration;
     /// How many databases the node has.
     fn databases(&self) -> u32;
     /// `redis.acl_check_cmd`.
@@ -224,6 +230,9 @@ pub struct Progress {
     /// The script under way, and what it has heard.
     script: Option<Script>,
     heard: Heard,
+    readings: Readings,
+    /// [`Caller::now_micros`] at the first call of TIME.
+    first_time_call: Option<u64>,
     /// The database that it has selected, as of the last thing that it has heard.
     selected: Option<u32>,
     /// [`Stage::bytes`] before the first call that takes memory.
@@ -265,6 +274,7 @@ impl Progress {
 
     fn forget_calls(&mut self) {
         self.heard.clear();
+        self.readings = Readings::default();
         self.selected = None;
     }
 }
@@ -393,12 +403,16 @@ impl Running<'_, '_> {
         };
         let given: SmallVec<[&[u8]; 8]> = args.from(3).iter().collect();
         let (keys, arguments) = given.split_at(script.keys);
-        let Setting { now, patience, .. } = self.setting;
+        let Setting { caller, patience, .. } = self.setting;
         self.home = keys.first().filter(|_| self.setting.database.is_none()).map(|key| slot_of(key));
         // Each script of a transaction has its own numbers.
         let seed = mixed(self.setting.seed.wrapping_add((self.progress.ends.len() as u64) << 32));
+        self.progress.readings.rewind();
+        let readings = RefCell::new(std::mem::take(&mut self.progress.readings));
+        let records = self.progress.can_go_on;
+        let clock = &|| readings.borrow_mut().read(caller.now_micros(), records);
         let (call, mark, mut halt) =
-            (Call { keys, arguments, seed, now, limit: MAX_REPLY, patience }, reply.mark(), None);
+            (Call { keys, arguments, seed, clock, limit: MAX_REPLY, patience }, reply.mark(), None);
         self.progress.heard.rewind();
         let answer = &mut |request: Args<'_>, proto: Proto, out: &mut Vec<u8>| {
             halt = self.answer(&script, (request, proto), out).err();
@@ -414,6 +428,7 @@ impl Running<'_, '_> {
             Err(Ended::NoMemory(error)) => Err(Halt::Failed(CommandError(error.into()))),
             Err(Ended::Stopped) => {
                 self.progress.script = Some(script);
+                self.progress.readings = readings.take();
                 let is_killed =
                     patience.is_killed.as_ref().is_some_and(|killed| killed.load(Ordering::Acquire));
                 Err(if is_killed { Halt::Failed(killed(command)) } else { halt.unwrap_or(Halt::Elsewhere) })
@@ -614,6 +629,14 @@ impl Running<'_, '_> {
         }
     }
 
+    /// What TIME answers. As in Redis it stands still until `busy-reply-threshold` has passed, so a loop that waits for it ends then.
+    fn time(&mut self) -> Millis {
+        let Setting { caller, now, .. } = self.setting;
+        let micros = caller.now_micros();
+        let elapsed = micros.saturating_sub(*self.progress.first_time_call.get_or_insert(micros));
+        if Duration::from_micros(elapsed) < caller.busy_threshold() { now } else { now + elapsed / 1000 }
+    }
+
     fn without_keys(
         &mut self,
         script: &Script,
@@ -621,9 +644,10 @@ impl Running<'_, '_> {
         args: Args<'_>,
         reply: &mut Reply<'_>,
     ) -> Result<(), Unanswered> {
-        let Setting { caller, now, .. } = self.setting;
+        let caller = self.setting.caller;
         match command.name {
             "time" => {
+                let now = self.time();
                 reply.array(2);
                 reply.bulk((now / 1000).to_string().as_bytes());
                 reply.bulk((now % 1000 * 1000).to_string().as_bytes());

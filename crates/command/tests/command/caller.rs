@@ -1,6 +1,7 @@
 //! A node for golden scripts: its user may do everything, and of the commands without keys it has the few that they call.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use slotcast_command::error::{CommandError, Outcome};
 use slotcast_command::script::run::{Caller, NOT_ALLOWED, UNKNOWN, WRONG_NUMBER};
@@ -30,6 +31,14 @@ impl Statistics for Anybody {
 }
 
 impl Caller for Anybody {
+    fn now_micros(&self) -> u64 {
+        0
+    }
+
+    fn busy_threshold(&self) -> Duration {
+        Duration::MAX
+    }
+
     fn admit(&self, args: Args<'_>, _: u32) -> Result<(&'static Command, &'static str), CommandError> {
         let without_keys =
             || WITHOUT_KEYS.iter().find(|row| args.name().eq_ignore_ascii_case(row.name.as_bytes()));

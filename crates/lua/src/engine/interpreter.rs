@@ -84,7 +84,7 @@ fn repeatably<R>(work: impl FnOnce(&Interpreter, &Running<'_>) -> Result<R, Stri
     let interpreter = Interpreter::new()?;
     interpreter.lua.gc_collect().map_err(|error| format!("ERR {error}"))?;
     interpreter.lua.gc_stop();
-    work(&interpreter, &Running::new(&mut |_, _, _| false, 0, 0).within(LOADING_STEPS))
+    work(&interpreter, &Running::new(&mut |_, _, _| false, 0, &|| 0).within(LOADING_STEPS))
 }
 
 /// The place of a value in Lua's registry.
@@ -152,7 +152,7 @@ impl Interpreter {
             bridge::make(&lua)?;
             let (mut state, mut fixtures) = (ptr::null_mut(), Fixtures::default());
             // SAFETY: see the module. The closure holds references only, and runs on the main thread.
-            Running::new(&mut |_, _, _| false, 0, 0).lend(|| unsafe {
+            Running::new(&mut |_, _, _| false, 0, &|| 0).lend(|| unsafe {
                 lua.exec_raw::<()>((), |main| (state, fixtures) = (main, furnish(main)))
             })?;
             lua.set_memory_limit(MAX_MEMORY)?;
@@ -258,7 +258,7 @@ impl Interpreter {
     ) -> Result<(), String> {
         let library = self.compile(text, true, running)?;
         // A library is the same whichever call loads it, and that call is the same as one that finds it loaded.
-        let (random, now) = (running.random.replace(0), running.now.replace(0));
+        let random = running.random.replace(0);
         running.is_loading.set(true);
         let mut has_functions = false;
         // SAFETY: see the module.
@@ -278,7 +278,6 @@ impl Interpreter {
         };
         running.is_loading.set(false);
         running.random.set(random);
-        running.now.set(now);
         running.json.take();
         ended.map_err(|failure| format!("ERR Error registering functions: {}", failure.text))?;
         if has_functions { Ok(()) } else { Err("ERR No functions registered".to_owned()) }

@@ -1,4 +1,4 @@
-//! `math.random` and `os.clock`, which follow from the call so that a script can be run again, and the `bit` library.
+//! `math.random` and `os.clock`, whose values the caller controls so that a script can be run again, and the `bit` library.
 
 use std::ffi::c_int;
 
@@ -42,7 +42,11 @@ unsafe fn answer(state: State, number: impl Into<f64>) -> c_int {
 
 unsafe extern "C-unwind" fn clock(state: State) -> c_int {
     // SAFETY: see the module.
-    unsafe { answer(state, running().now.get() as f64 / 1000.0) }
+    unsafe {
+        // A library's text must do the same on every replica and thread.
+        let micros = if running().is_loading.get() { 0 } else { (running().clock)() };
+        answer(state, micros as f64 / 1e6)
+    }
 }
 
 unsafe extern "C-unwind" fn seed(state: State) -> c_int {

@@ -50,8 +50,8 @@ pub struct Running<'a> {
     buffer: UnsafeCell<Vec<u8>>,
     /// The state of `math.random`.
     pub random: Cell<u64>,
-    /// What `os.clock` says, in milliseconds.
-    pub now: Cell<u64>,
+    /// What `os.clock` says, in microseconds.
+    pub clock: &'a dyn Fn() -> u64,
     /// What `redis.setresp` has chosen.
     pub proto: Cell<Proto>,
     /// What `cjson` was told.
@@ -77,7 +77,7 @@ pub unsafe fn running<'a>() -> &'a Running<'a> {
 
 impl<'a> Running<'a> {
     /// A script that nothing stops but an answer.
-    pub fn new(answer: &'a mut Answer<'a>, seed: u64, now: u64) -> Running<'a> {
+    pub fn new(answer: &'a mut Answer<'a>, seed: u64, clock: &'a dyn Fn() -> u64) -> Running<'a> {
         Running {
             steps: Cell::new(STEP),
             looks: Cell::new(u64::MAX),
@@ -87,7 +87,7 @@ impl<'a> Running<'a> {
             answer: RefCell::new(answer),
             buffer: UnsafeCell::default(),
             random: Cell::new(seed),
-            now: Cell::new(now),
+            clock,
             proto: Cell::new(Proto::Resp2),
             json: Cell::default(),
             is_loading: Cell::new(false),
