@@ -20,6 +20,7 @@ export interface Options {
   leaseMs?: number;
   maxIntents?: number;
   newestWins?: boolean;
+  decodeLoaded?: boolean;
   codec?: { encode(value: any): string; decode(text: string): any };
   positions?: readonly string[] | PositionStore;
   onFirstSync?: StartHook;
@@ -69,7 +70,7 @@ export interface Stats {
 }
 
 export interface Events {
-  changed: [key: string, bytes?: Buffer];
+  changed: [key: string, bytes?: any];
   dropped: [slots: [first: number, last: number][]];
   breaker: [slot: number | undefined, isOpen: boolean];
   loaded: [key: string, error: unknown];
@@ -79,9 +80,13 @@ export interface Events {
 
 export interface Batch {
   set(key: Key, value: any, lifetime?: Lifetime): Batch;
+
   delete(key: Key): Batch;
+
   get<T = any>(key: Key): Promise<T | null | undefined>;
+
   commit(): Promise<Sent>;
+
   abort(): Promise<Sent>;
 }
 
@@ -89,40 +94,84 @@ export type Store<T, K extends Key = string> = (portion: Map<K, T | null>, signa
 
 export interface WriteBehind<T, K extends Key = string> {
   set(key: K, value: T | null, lifetime?: Lifetime): Promise<void>;
+
   delete(key: K): Promise<void>;
+
   getOrLoad(key: K, load: Loader<T, K>, lifetime?: Lifetime): Promise<T | null | undefined>;
-  key(key: K): K extends string ? string : Key;
+
+  key(key: K): K extends string ? string : Key | K; // `any` if `K` is
+
   run(store: Store<T, K>): Promise<void>;
 }
 
+type Derived = { key: any; this: any };
+type Called = { key: Key; this: never };
+
+type AnyLoader<T, K> = { load(key: K): ReturnType<Loader<T>> }["load"];
+
 export interface Scope {
-  key(key: string): Promise<string>;
-  key(key: Key): Promise<Key>;
-  tagged(key: string, tags: Key[]): Promise<string>;
-  tagged(key: Key, tags: Key[]): Promise<Key>;
-  removeByTag(tag: Key): Promise<Sent>;
+  key<K extends Derived = Called>(this: K["this"], key: any): Promise<any>;
+  tagged<K extends Derived = Called>(this: K["this"], key: any, tags: any[]): Promise<any>;
+  removeByTag<K extends Derived = Called>(this: K["this"], tag: any): Promise<Sent>;
+}
+export interface NearCache {
+  getOrLoad<T = any, K extends Derived = Called>(this: K["this"], key: any, load: Loader<T>, policy?: Policy): Promise<T | null | undefined>;
+  read<T = any, K extends Derived = Called>(this: K["this"], key: any, load?: Loader<T>, policy?: Policy): Promise<Read<T>>;
+  set<K extends Derived = Called>(this: K["this"], key: any, value: any, lifetime?: Lifetime): Promise<Sent>;
+  delete<K extends Derived = Called>(this: K["this"], key: any): Promise<Sent>;
+  writeThrough<K extends Derived = Called>(this: K["this"], key: any, value: any, store: () => Promise<unknown>, lifetime?: Lifetime): Promise<Sent>;
+  scope<K extends Derived = Called>(this: K["this"], name: any): Scope;
+}
+
+export interface Scope {
+  key<K extends Derived = Called>(key: string): Promise<string>;
+  key<K extends Derived = Called>(key: K["key"]): Promise<K["key"]>;
+
+  tagged<K extends Derived = Called>(key: string, tags: K["key"][]): Promise<string>;
+  tagged<K extends Derived = Called>(key: K["key"], tags: K["key"][]): Promise<K["key"]>;
+
+  removeByTag<K extends Derived = Called>(tag: K["key"]): Promise<Sent>;
+
   clear(): Promise<Sent>;
 }
 
 export class NearCache extends EventEmitter<Events> {
   constructor(client: Cluster | Redis, options?: Options);
+
   ready(): Promise<void>;
-  get<T = any>(key: Key): Promise<T | null | undefined>;
+
+  get<T = any, K extends Derived = Called>(key: K["key"]): Promise<T | null | undefined>;
+
   getMany<T = any>(keys: Iterable<Key>): Promise<(T | null | undefined)[]>;
-  getOrLoad<T = any>(key: string, load: Loader<T>, policy?: Policy): Promise<T | null | undefined>;
-  getOrLoad<T = any>(key: Key, load: Loader<T, Key>, policy?: Policy): Promise<T | null | undefined>;
-  read<T = any>(key: string, load?: Loader<T>, policy?: Policy): Promise<Read<T>>;
-  read<T = any>(key: Key, load?: Loader<T, Key>, policy?: Policy): Promise<Read<T>>;
-  set(key: Key, value: any, lifetime?: Lifetime): Promise<Sent>;
+
+  getOrLoad<T = any, K extends Derived = Called>(key: string, load: Loader<T>, policy?: Policy): Promise<T | null | undefined>;
+  getOrLoad<T = any, K extends Derived = Called>(key: K["key"], load: AnyLoader<T, K["key"]>, policy?: Policy): Promise<T | null | undefined>;
+
+  read<T = any, K extends Derived = Called>(key: string, load?: Loader<T>, policy?: Policy): Promise<Read<T>>;
+  read<T = any, K extends Derived = Called>(key: K["key"], load?: AnyLoader<T, K["key"]>, policy?: Policy): Promise<Read<T>>;
+
+  set<K extends Derived = Called>(key: K["key"], value: any, lifetime?: Lifetime): Promise<Sent>;
+
   setMany(entries: Iterable<readonly [key: Key, value: any]>, lifetime?: Lifetime): Promise<Sent>;
+
   batch<R>(request: (batch: Batch) => R): Promise<Awaited<R>>;
   batch(): Batch;
-  delete(key: Key): Promise<Sent>;
-  writeThrough(key: Key, value: any, store: () => Promise<unknown>, lifetime?: Lifetime): Promise<Sent>;
-  writeBehind<T = any, K extends Key = string>(name: string): WriteBehind<T, K>;
-  scope(name: Key): Scope;
+
+  delete<K extends Derived = Called>(key: K["key"]): Promise<Sent>;
+
+  writeThrough<K extends Derived = Called>(key: K["key"], value: any, store: () => Promise<unknown>, lifetime?: Lifetime): Promise<Sent>;
+
+  writeBehind<T = any, K extends Key = string, D extends Derived = Called>(name: string): WriteBehind<T, K | D["this"]>;
+
+  scope<K extends Derived = Called>(name: K["key"]): Scope;
+
   positions(): string[];
+
   stats(): Stats;
-  close(): void;
+
+  close(): any;
+
   savePositions(): Promise<void>;
 }
+
+export {};

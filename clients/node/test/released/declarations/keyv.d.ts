@@ -8,8 +8,10 @@ export interface KeyvSlotcastOptions {
 
 export class KeyvSlotcast extends EventEmitter {
   constructor(cache: NearCache, options?: KeyvSlotcastOptions);
+
   namespace: string | undefined;
   opts: any;
+
   get(key: string): Promise<any>;
   set(key: string, value: unknown, ttl?: number): Promise<boolean>;
   delete(key: string): Promise<boolean>;
@@ -19,4 +21,6 @@ export class KeyvSlotcast extends EventEmitter {
   setMany(entries: { key: string; value: unknown; ttl?: number }[]): Promise<any>;
   deleteMany(keys: string[]): Promise<boolean>;
   hasMany(keys: string[]): Promise<boolean[]>;
+  disconnect?(): Promise<void>;
+  iterator?(): AsyncGenerator<[key: string, value: any], void>;
 }
