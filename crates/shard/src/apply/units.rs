@@ -144,9 +144,7 @@ impl ShardMachine {
                 let Ok(requests) = effects.requests() else {
                     return entry.stop_at("an unknown form of a script's writes".into());
                 };
-                for text in &effects.texts {
-                    self.shard.keyspace.scripts.add(text, Origin::Eval.under(entry.rules));
-                }
+                self.cache_texts(&effects.texts, entry.rules);
                 let occasion = Occasion { now: effects.now, seed: effects.seed, ..occasion };
                 // They are one request to their client, and get one lap.
                 let stopwatch = std::mem::take(&mut entry.stopwatch);
@@ -165,6 +163,13 @@ impl ShardMachine {
             | Unit::Selection(_)
             | Unit::Tag(_)
             | Unit::Answer(_) => entry.stop_at("an unknown kind of entry".into()),
+        }
+    }
+
+    /// Adds the texts that a script has used to the script cache. A loaded script stays loaded.
+    fn cache_texts(&self, texts: &[&[u8]], rules: u16) {
+        for text in texts {
+            self.shard.keyspace.scripts.add(text, Origin::Eval.under(rules));
         }
     }
 
