@@ -67,6 +67,20 @@ const PHASES: &str = "src/server/dispatch/";
 /// The one other file in that folder that names `Dispatch`: it creates one for forwarded requests.
 const REMOTE_DISPATCH: &str = "src/server/dispatch/remote.rs";
 
+/// The only lines that may rename a file without `durable::rename` or `Disk::rename`, by their file and a part of their text.
+const BARE_RENAMES: &[(&str, &str)] = &[
+    // These implement the two functions.
+    ("crates/base/src/durable.rs", "fs::rename(from, to)"),
+    ("crates/raft/src/wal/disk.rs", "self.rename_unsynced(from, to)"),
+    ("crates/raft/src/wal/disk.rs", "fs::rename(self.path.join(from)"),
+    // A new segment's name is synced by the next flush, off the event loop.
+    ("crates/raft/src/wal/writer.rs", "UNFINISHED), &called)"),
+    // Older positions only repeat some changes.
+    ("crates/near-cache/src/start/positions.rs", "fs::rename(draft"),
+    // A test's false clock.
+    ("crates/verify/src/node.rs", "self.clock()"),
+];
+
 const LONGEST_FILE: usize = 700;
 const LONGEST_FUNCTION: usize = 70;
 
@@ -285,6 +299,29 @@ fn foreign_names(source: &Source) -> Vec<String> {
 #[test]
 fn each_file_names_only_what_it_may() {
     assert_clean(product().iter().flat_map(foreign_names));
+}
+
+fn bare_renames(source: &Source) -> Vec<String> {
+    let mut findings = Vec::new();
+    for (number, line) in source.code() {
+        let mut of_fs = line.split("fs::").skip(1).flat_map(paths);
+        let renames = of_fs.any(|name| name == "rename")
+            || ["fs::*", "libc::rename", "renameat", ".rename_unsynced", "::rename_unsynced"]
+                .iter()
+                .any(|call| line.contains(call));
+        let is_exempt = BARE_RENAMES.iter().any(|(path, text)| source.path == *path && line.contains(text));
+        if renames && !is_exempt {
+            findings.push(
+                source.finding(number, "use `durable::rename` or `Disk::rename`, which sync the directory"),
+            );
+        }
+    }
+    findings
+}
+
+#[test]
+fn renames_sync_their_directory() {
+    assert_clean(product().iter().flat_map(bare_renames));
 }
 
 /// Whether a line declares a constant that is named like a version gate.
@@ -553,6 +590,19 @@ mod rules {
         assert_eq!(findings("src/server/mod.rs", "use tokio::net::TcpStream;"), 0);
         assert_eq!(findings("src/lib.rs", "pub use crate::node::Node;"), 1);
         assert_eq!(findings(RE_EXPORTS, "pub use memory::l1;"), 0);
+    }
+
+    #[test]
+    fn renames() {
+        let findings = |text: &str| bare_renames(&Source::new("crates/raft/src/wal/disk.rs", text)).len();
+        for bad in
+            ["std::fs::rename(a, b)", "use tokio::fs::{File, rename as mv};", "disk.rename_unsynced(a, b)"]
+        {
+            assert_eq!(findings(bad), 1, "{bad}");
+        }
+        for good in ["durable::rename(a, b)", "disk.rename(a, b)", "use std::fs::{self, File};"] {
+            assert_eq!(findings(good), 0, "{good}");
+        }
     }
 
     #[test]

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use slotcast_base::durable;
 use slotcast_base::time::{Clock, Millis};
 use slotcast_config::Config;
 use slotcast_keyspace::Keyspace;
@@ -177,7 +178,7 @@ fn write(
     now: Millis,
     fill: impl FnOnce(&mut Output) -> Result<(), String>,
 ) -> Result<(), String> {
-    let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    let dir = durable::directory_of(path);
     let aside = dir.join(format!("{}.new", path.file_name().unwrap_or_default().display()));
     let written = (|| {
         fs::create_dir_all(dir).map_err(|error| error.to_string())?;
@@ -190,9 +191,8 @@ fn write(
         output.finish()?;
         // A crash may leave either file, and a journal beside them must take neither for somebody else's.
         let journal = Folder::of(dir);
-        let renamed = journal.note_dumps(&[path, &aside]).and_then(|()| fs::rename(&aside, path));
-        let synced = renamed.and_then(|()| File::open(dir)?.sync_all());
-        synced.and_then(|()| journal.note_dumps(&[path])).map_err(|error| error.to_string())
+        let renamed = journal.note_dumps(&[path, &aside]).and_then(|()| durable::rename(&aside, path));
+        renamed.and_then(|()| journal.note_dumps(&[path])).map_err(|error| error.to_string())
     })();
     if written.is_err() {
         let _ = fs::remove_file(&aside); // it may not even be there

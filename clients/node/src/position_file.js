@@ -27,6 +27,7 @@ export class PositionFile {
     try {
       const file = await open(beside, "wx");
       await writeFile(file, positions.map((position) => `${position}\n`).join("")).then(() => file.sync()).finally(() => file.close());
+      // The directory needs no sync: after a power loss the older positions only repeat some changes.
       await rename(beside, this.#path);
     } catch (error) {
       await rm(beside, { force: true });

@@ -5,6 +5,7 @@
 #[cfg(feature = "broken")]
 pub mod broken;
 pub mod codec;
+pub mod durable;
 pub mod glob;
 pub mod id;
 pub mod log_clock;

@@ -5,6 +5,7 @@ use std::io::{self, Write};
 use std::path::Path;
 
 use rand::Rng;
+use slotcast_base::durable;
 use slotcast_base::id::NodeId;
 
 const FILE: &str = "node-id";
@@ -44,8 +45,7 @@ pub fn node_id(dir: &Path, rng: &mut impl Rng) -> io::Result<NodeId> {
             let mut file = File::create(&aside)?;
             writeln!(file, "{id}")?;
             file.sync_all()?;
-            fs::rename(&aside, &path)?;
-            File::open(dir)?.sync_all()?;
+            durable::rename(&aside, &path)?;
             Ok(id)
         }
         Err(error) => Err(error),

@@ -9,6 +9,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
+use slotcast_base::durable;
 use slotcast_config::setting::Live;
 use tokio::sync::Mutex;
 
@@ -46,7 +47,7 @@ pub fn mark(dump: &Path) {
 /// Keys have changed since the last save. Renaming works on a full disk too.
 pub fn outdate(dump: &Path) {
     if MAY_BE_CURRENT.swap(false, Relaxed) {
-        let _ = fs::rename(marker(dump, CURRENT), marker(dump, OUTDATED));
+        let _ = durable::rename(marker(dump, CURRENT), marker(dump, OUTDATED));
     }
 }
 

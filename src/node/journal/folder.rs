@@ -15,6 +15,8 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use slotcast_base::durable;
+
 use parking_lot::Mutex;
 
 /// Not Redis's `appendonlydir`, which may be there with files of another format.
@@ -103,7 +105,7 @@ impl Folder {
         fs::create_dir(&self.0)?;
         self.adopt();
         self.note_dumps(&[dump])?;
-        sync_parent(&self.0)
+        durable::sync_directory(durable::directory_of(&self.0))
     }
 
     /// From now on this process has all writes that the folder has.
@@ -158,8 +160,7 @@ impl Folder {
     pub fn remove(&self) -> io::Result<()> {
         let aside = self.0.with_extension("removed");
         absent_as_none(fs::remove_dir_all(&aside))?;
-        if absent_as_none(fs::rename(&self.0, &aside))?.is_some() {
-            sync_parent(&self.0)?;
+        if absent_as_none(durable::rename(&self.0, &aside))?.is_some() {
             fs::remove_dir_all(&aside)?;
         }
         IS_OURS.store(false, Ordering::Release);
@@ -180,7 +181,7 @@ impl Folder {
 
     /// Brings its list of files to the disk.
     pub fn sync(&self) -> io::Result<()> {
-        File::open(&self.0)?.sync_all()
+        durable::sync_directory(&self.0)
     }
 
     /// Records, if the folder is ours, that a `dump.rdb` like one of these has no write that the journal lacks.
@@ -194,8 +195,7 @@ impl Folder {
             fingerprint(dump)?.iter().try_for_each(|line| writeln!(file, "{line}"))?;
         }
         file.sync_all()?;
-        fs::rename(&aside, self.0.join(DUMP))?;
-        self.sync()
+        durable::rename(&aside, self.0.join(DUMP))
     }
 
     /// Records whether that file has all writes of the journal.
@@ -231,11 +231,6 @@ fn fingerprint(dump: &Path) -> io::Result<Option<String>> {
         file.read_exact_at(&mut sum, at)?;
     }
     Ok(Some(format!("{length} {:016x}", u64::from_le_bytes(sum))))
-}
-
-fn sync_parent(path: &Path) -> io::Result<()> {
-    let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());
-    File::open(parent.unwrap_or(Path::new(".")))?.sync_all()
 }
 
 fn absent_as_none<T>(result: io::Result<T>) -> io::Result<Option<T>> {

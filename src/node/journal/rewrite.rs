@@ -5,6 +5,7 @@ use std::io::{self, Write};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use slotcast_base::durable;
 use slotcast_base::time::Clock;
 use slotcast_config::Config;
 use slotcast_keyspace::Keyspace;
@@ -79,8 +80,7 @@ fn write_base(folder: &Folder, first: &Arc<Keyspace>, generation: u64) -> io::Re
     put(Entry::End)?;
     file.sync_all()?;
     let bytes = file.metadata()?.len();
-    fs::rename(folder.unfinished(generation), folder.base(generation))?;
-    folder.sync()?;
+    durable::rename(folder.unfinished(generation), folder.base(generation))?;
     first.journal.peak.lock().note_stored();
     first.journal.rebased(Base { generation, position, bytes });
     Ok(())

@@ -9,6 +9,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use slotcast_base::durable;
 use slotcast_config::Config;
 use slotcast_net::bus::secret::{Key, OPEN, Secret, derive};
 use slotcast_session::context::Context;
@@ -102,5 +103,5 @@ fn write(path: &Path, key: Key) -> io::Result<()> {
     let mut file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&aside)?;
     file.write_all(&key)?;
     file.sync_all()?;
-    fs::rename(aside, path)
+    durable::rename(aside, path)
 }

@@ -209,8 +209,7 @@ fn replace(disk: &dyn Disk, bytes: &[u8]) -> io::Result<()> {
     let file = disk.create(&unfinished)?;
     file.write_at(0, bytes)?;
     file.sync()?;
-    disk.rename(&unfinished, FILE)?;
-    disk.sync_names()
+    disk.rename(&unfinished, FILE)
 }
 
 fn encode(value: &impl Serialize) -> Bytes {

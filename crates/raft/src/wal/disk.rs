@@ -13,6 +13,7 @@ use nix::errno::Errno;
 #[cfg(target_os = "linux")]
 use nix::fcntl::{FallocateFlags, PosixFadviseAdvice, fallocate, posix_fadvise};
 use nix::sys::statvfs::statvfs;
+use slotcast_base::durable;
 use tokio::task::spawn_blocking;
 
 use crate::wal::speed::Speed;
@@ -72,8 +73,8 @@ pub trait Disk: Send + Sync + fmt::Debug {
     fn open(&self, name: &str) -> io::Result<Arc<dyn DiskFile>>;
     /// A new, empty file; one of that name is emptied.
     fn create(&self, name: &str) -> io::Result<Arc<dyn DiskFile>>;
-    /// Gives a file another name; one that had it is gone.
-    fn rename(&self, from: &str, to: &str) -> io::Result<()>;
+    /// Gives a file another name; one that had it is gone. A power loss undoes it until [`Disk::sync_names`].
+    fn rename_unsynced(&self, from: &str, to: &str) -> io::Result<()>;
     /// Removes a file.
     fn remove(&self, name: &str) -> io::Result<()>;
     /// Moves a file to where only an operator looks for it.
@@ -82,6 +83,11 @@ pub trait Disk: Send + Sync + fmt::Debug {
     fn aside(&self) -> Option<String>;
     /// Makes all of the above outlast a power loss.
     fn sync_names(&self) -> io::Result<()>;
+    /// Renames a file and syncs the directory: [`durable::rename`] for a disk that may be simulated.
+    fn rename(&self, from: &str, to: &str) -> io::Result<()> {
+        self.rename_unsynced(from, to)?;
+        self.sync_names()
+    }
     /// Bytes that are free, if that is known.
     fn free(&self) -> Option<u64> {
         self.volume().map(|volume| volume.free)
@@ -169,7 +175,7 @@ impl Disk for Directory {
         Ok(Arc::new(options.read(true).write(true).create(true).truncate(true).open(self.path.join(name))?))
     }
 
-    fn rename(&self, from: &str, to: &str) -> io::Result<()> {
+    fn rename_unsynced(&self, from: &str, to: &str) -> io::Result<()> {
         fs::rename(self.path.join(from), self.path.join(to))
     }
 
@@ -183,15 +189,19 @@ impl Disk for Directory {
         let mut free =
             (0..).map(|count| to.join(if count == 0 { name.to_owned() } else { format!("{name}.{count}") }));
         let (from, new) = (self.path.join(name), free.find(|path| !path.exists()).unwrap_or_default());
-        match fs::rename(&from, &new) {
+        // The new folders come first, so that the file has a name on the disk at every moment.
+        for folder in to.ancestors().skip(1).take(3).filter(|folder| folder.is_dir()) {
+            durable::sync_directory(folder)?;
+        }
+        match durable::rename(&from, &new) {
             // The log may have a volume of its own.
             Err(error) if error.kind() == io::ErrorKind::CrossesDevices => {
                 fs::copy(&from, &new).and_then(|_| File::open(&new)?.sync_all())?;
-                fs::remove_file(&from)?;
+                durable::sync_directory(&to)?;
+                fs::remove_file(&from)
             }
-            moved => moved?,
+            moved => moved,
         }
-        to.ancestors().take(4).filter(|dir| dir.is_dir()).try_for_each(|dir| File::open(dir)?.sync_all())
     }
 
     fn aside(&self) -> Option<String> {

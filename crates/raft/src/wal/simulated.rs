@@ -298,7 +298,7 @@ impl Disk for SimulatedDisk {
         })
     }
 
-    fn rename(&self, from: &str, to: &str) -> io::Result<()> {
+    fn rename_unsynced(&self, from: &str, to: &str) -> io::Result<()> {
         self.with(|state| {
             state.operate(Operation::Names)?;
             let file = state.names.remove(&self.full(from)).ok_or(io::ErrorKind::NotFound)?;

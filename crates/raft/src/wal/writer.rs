@@ -217,7 +217,10 @@ impl Writer {
     fn next_file(&mut self) -> io::Result<(Arc<dyn DiskFile>, u64)> {
         let called = name(self.header.number + 1);
         match self.prepared.take() {
-            Some(prepared) => self.disk.rename(&(called.clone() + UNFINISHED), &called).map(|()| prepared),
+            // This may run on the event loop. The next flush syncs the name, before any record in the segment counts as synced.
+            Some(prepared) => {
+                self.disk.rename_unsynced(&(called.clone() + UNFINISHED), &called).map(|()| prepared)
+            }
             None => Ok((self.disk.create(&called)?, self.sizes.after(self.size))),
         }
     }

@@ -78,8 +78,8 @@ impl Disk for BlockingDisk {
         self.files.create(name)
     }
 
-    fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        self.files.rename(from, to)
+    fn rename_unsynced(&self, from: &str, to: &str) -> io::Result<()> {
+        self.files.rename_unsynced(from, to)
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {

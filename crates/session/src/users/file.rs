@@ -3,9 +3,9 @@
 use std::fs::File;
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
-use std::path::Path;
 
 use parking_lot::Mutex;
+use slotcast_base::durable;
 use slotcast_config::setting::PubsubDefault;
 use slotcast_config::{Config, encoding};
 use tracing::warn;
@@ -173,10 +173,7 @@ pub fn write(file: &str, table: &Table, vocabulary: &Vocabulary) -> io::Result<(
         out.write_all(&[&line::of(name, &known.user.words(), vocabulary)[..], b"\n"].concat())?;
     }
     out.sync_all()?;
-    std::fs::rename(&new, file)?;
-    // The directory's entry is on the disk when its directory is.
-    let folder = Path::new(file).parent().filter(|folder| !folder.as_os_str().is_empty());
-    File::open(folder.unwrap_or(Path::new(".")))?.sync_all()
+    durable::rename(&new, file)
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
+use slotcast_base::durable;
 use slotcast_base::time::Clock;
 use slotcast_keyspace::rdb::valkey;
 
@@ -136,9 +137,10 @@ impl Draft {
             let mut file = create_private(&self.folder.join(LIST))?;
             writeln!(file, "{}", serde_json::to_string_pretty(&list)?)?;
             file.sync_all()?;
-            File::open(&self.folder)?.sync_all()?;
-            self.names.iter().try_for_each(|name| fs::rename(self.part(name), self.folder.join(name)))?;
-            File::open(&self.folder)?.sync_all().map(|()| list.files.values().sum())
+            durable::sync_directory(&self.folder)?;
+            let renames =
+                Vec::from_iter(self.names.iter().map(|name| (self.part(name), self.folder.join(name))));
+            durable::rename_all(&renames).map(|()| list.files.values().sum())
         })();
         let bytes = finished.map_err(|error| format!("{}: {error}", self.folder.display()))?;
         self.names.clear();

@@ -201,7 +201,7 @@ impl SnapshotDir {
         let is_own = |file: &Named| file.member == self.member && file.name.ends_with(HEIR);
         for file in self.files()?.into_iter().filter(is_own) {
             let renamed = self.disk.rename(&file.name, &file.name.replace(HEIR, SNAPSHOT));
-            renamed.and_then(|()| self.disk.sync_names()).map_err(|error| self.failed(&file.name, error))?;
+            renamed.map_err(|error| self.failed(&file.name, error))?;
             self.remove_where(|file| file.member < self.member)?;
         }
         Ok(())

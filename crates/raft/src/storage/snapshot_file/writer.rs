@@ -260,7 +260,7 @@ impl Finished {
     /// Blocking.
     fn take_name(&self, ending: &str) -> Result<(), SnapshotError> {
         let (disk, name) = (&self.dir.disk, self.dir.name(self.index).replace(SNAPSHOT, ending));
-        let renamed = disk.rename(&self.part.name, &name).and_then(|()| disk.sync_names());
+        let renamed = disk.rename(&self.part.name, &name);
         renamed.map_err(|error| self.dir.failed(&name, error))
     }
 }
