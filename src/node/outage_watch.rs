@@ -14,7 +14,7 @@ use slotcast_shard::log::piece::OUTCOME_TIMEOUT;
 use slotcast_topology::Shard;
 use slotcast_topology::view::View;
 use tokio::sync::watch;
-use tokio::time::{MissedTickBehavior, interval};
+use tokio::time::{Instant, MissedTickBehavior, interval};
 use tracing::{info, warn};
 
 /// Between two looks. Time is counted in looks, so a process that has stood still has not been in an outage meanwhile.
@@ -82,7 +82,7 @@ pub async fn watch(
             (_, Some(Outage::Leaving)) | (None, None) => {}
             (_, Some(_)) => close_latecomers(&context, grace),
             (Some(_), None) => {
-                context.clients.outage.set(None);
+                context.clients.outage.set(None, Instant::now());
                 info!("this node can serve clients");
             }
         }
@@ -106,7 +106,7 @@ fn declare(context: &Context, outage: Outage) {
     };
     // Before it, so that none of them is refused; and again for those that have connected meanwhile.
     let clients = send_away();
-    context.clients.outage.set(Some(outage));
+    context.clients.outage.set(Some(outage), Instant::now());
     send_away();
     // A node that has yet to find its cluster has said so itself.
     if clients > 0 {

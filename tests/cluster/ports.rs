@@ -189,7 +189,7 @@ fn sentinels_and_probes_follow_the_loss_of_nodes() {
     assert!(said(sentinel[0], "AUTH wrong").starts_with("-WRONGPASS"));
     let described = said(sentinel[1], "HELLO 3 AUTH default secret\r\nSENTINEL MASTERS");
     let expected =
-        format!("mode sentinel modules *0 *1 %10 name mymaster ip 127.0.0.1 port {} runid", standalone[0]);
+        format!("mode sentinel modules *0 *1 %11 name mymaster ip 127.0.0.1 port {} runid", standalone[0]);
     assert!(described.contains(&expected) && described.contains("flags master"), "{described}");
     assert!(asked(0, "SENTINEL SENTINELS mymaster").contains(&format!("port {}", sentinel[2])));
     assert_eq!(asked(0, "SENTINEL REPLICAS mymaster\r\nSENTINEL GET-MASTER-ADDR-BY-NAME other"), "*0 *-1");

@@ -2,6 +2,7 @@
 
 import re
 import threading
+import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
@@ -38,6 +39,12 @@ CONTAINERS = {"ACL", "CLIENT", "COMMAND", "SENTINEL"}
 # No two servers give these the same reply, so only its type is compared.
 INDIVIDUAL = re.compile(r".* HELP|CLIENT (ID|INFO|LIST)|COMMAND( COUNT| INFO| DOCS)?|ACL (CAT|GENPASS)")
 INDIVIDUAL_FIELDS = {"id", "version", "config-epoch", "redis_version", "uptime_in_seconds", "connected_clients"}
+INDIVIDUAL_FIELDS |= {"server_time_usec", "maxclients", "pubsub_clients", "tracking_clients", "down-after-milliseconds", "s-down-time"}
+# After a failure Redis shows in these what its last poll has found, if there was one. The flags are compared apart.
+POLLED_FIELDS = {"runid", "flags", "role-reported", "master-link-status", "master-link-down-time", "master-host", "master-port"}
+# The manual lists these sections of INFO as a whole, and of the others each field.
+ABSENT_SECTIONS = {"stats", "cpu"}
+DESCRIPTIONS = [("MASTER", NAME), ("MASTERS",), ("REPLICAS", NAME), ("SLAVES", NAME), ("SENTINELS", NAME)]
 DESCRIBING = {"HELLO", "SENTINEL MASTER", "SENTINEL MASTERS", "SENTINEL REPLICAS", "SENTINEL SLAVES", "SENTINEL SENTINELS"}
 # The channels that client libraries act on. The others trace the Sentinels' election and its steps.
 CHANNELS = {"+switch-master", "+sdown", "-sdown", "+odown", "+slave", "+sentinel"}
@@ -74,16 +81,46 @@ class Observer:
                 for field, value in instance.pairs().items():
                     shown = value.kind if field in INDIVIDUAL_FIELDS else self.anonymous(value)
                     self.seen[field, f"{case}, instance {number}"] = (instance.kind, shown)
+        elif name in ("CLIENT INFO", "CLIENT LIST"):
+            for field in re.findall(r"(\S+?)=\S*", reply.value):
+                self.seen[f"{field} of a client", case] = "present"
+        elif name == "COMMAND DOCS":
+            for field in reply.value[1].pairs():
+                self.seen[f"{field} of a command", case] = "present"
         elif not INDIVIDUAL.fullmatch(name):
             self.seen[name, case] = self.anonymous(reply)
 
     def note_sections(self, case: str, text: str) -> None:
         for section in text.split("# ")[1:]:
             title = section.split()[0].lower()
-            self.seen[f"INFO {title}", case] = sorted(fields(section))
-            for field, value in fields(section).items():
-                if title == "sentinel" or field in {"redis_mode", "run_id", "tcp_port", *INDIVIDUAL_FIELDS}:
+            self.seen[f"INFO {title}", case] = "present"
+            if title not in ABSENT_SECTIONS:
+                for field, value in fields(section).items():
                     self.seen[field, case] = field in INDIVIDUAL_FIELDS or self.anonymous(value)
+
+    def note_fields(self, case: str, is_cut_off: bool = False) -> None:
+        """Of INFO and of every instance. A node that is cut off has no instance that is up, and Redis has another quorum there."""
+        unequal = INDIVIDUAL_FIELDS | POLLED_FIELDS | ({"quorum"} if is_cut_off else set())
+        for protocol in (2, 3):
+            with Probe(self.port, protocol) as probe:
+                self.note_reply("INFO", f"{case}, RESP{protocol}", probe.ask("INFO"))
+                for request in DESCRIPTIONS:
+                    reply = probe.ask("SENTINEL", *request)
+                    for instance in map(Frame.pairs, [reply] if request[0] == "MASTER" else reply.value):
+                        state = "down" if "s_down" in instance["flags"].value else "up"
+                        if is_cut_off and state == "up":
+                            continue
+                        where = f"{case}, RESP{protocol} {request[0]}, {self.anonymous(instance['port'].value)} is {state}"
+                        for field, value in instance.items():
+                            self.seen[field, where] = value.kind if field in unequal else self.anonymous(value)
+
+    def note_down_times(self, case: str, failed_at: float) -> None:
+        """They count milliseconds from the failure, whenever a client has connected."""
+        least_ms = 100
+        time.sleep(least_ms / 1000)
+        times = [int(instance["s-down-time"].value) for instance in instances_at(self.port) if "s-down-time" in instance]
+        most_ms = (time.monotonic() - failed_at) * 1000
+        self.seen["s-down-time", f"{case}, within its bounds"] = {least_ms <= down_ms <= most_ms for down_ms in times}
 
     def has_heard(self, channel: str) -> bool:
         """Reads the events up to the reply to a PING."""
@@ -108,6 +145,7 @@ class Observer:
         for request in ("GET-MASTER-ADDR-BY-NAME", "CKQUORUM"):
             self.note_reply(f"SENTINEL {request}", case, ask(self.port, "SENTINEL", request, NAME))
         self.seen["flags", case] = sorted((self.anonymous(port), flags) for port, flags in flags_at(self.port))
+        self.note_fields(case)
 
     def wait_for_down(self, count: int) -> None:
         wait(f"{count} instances are down", lambda: count_down(self.port) == count)
@@ -154,12 +192,14 @@ def watching_the_master(deployment: Deployment) -> Observer:
 
 @contextmanager
 def sampling(observer: Observer, case: str) -> Iterator[None]:
-    """Asks every Sentinel for the master all the while, and notes which kinds of answers come."""
+    """Asks every Sentinel for the master all the while, and notes which kinds of answers come, and which fields."""
     done = threading.Event()
+    master_fields: set[str] = set()
 
     def sample() -> set[str]:
         kinds = set()
         while not done.wait(0.01):
+            master_fields.update(ask(observer.port, "SENTINEL", "MASTER", NAME).pairs())
             for host in observer.deployment.hosts:
                 reply = ask(host.sentinel_port, "SENTINEL", "GET-MASTER-ADDR-BY-NAME", NAME)
                 if reply != CLOSED:
@@ -173,6 +213,9 @@ def sampling(observer: Observer, case: str) -> Iterator[None]:
         finally:
             done.set()
     observer.seen["SENTINEL GET-MASTER-ADDR-BY-NAME", f"during {case}"] = kinds.result()
+    # slotcast names a dead master only where it cannot replace it, so `partition` compares that master's s-down-time.
+    for field in master_fields - {"s-down-time"}:
+        observer.seen[field, f"the master during {case}"] = "present"
 
 
 def commands(deployment: Deployment) -> Observations:
@@ -203,10 +246,12 @@ def loss_of_master(how: str) -> Callable[[Deployment], Observations]:
     def scenario(deployment: Deployment) -> Observations:
         observer = watching_the_master(deployment)
         with sampling(observer, f"a {how} and a start"):
+            failed_at = time.monotonic()
             observer.first.end(how)
             wait("the master is replaced", lambda: observer.has_heard("+switch-master"))
             observer.wait_for_down(2)
             observer.note_state(how)
+            observer.note_down_times(how, failed_at)
             observer.note_events(how, "+failover-end")
             observer.seen["SET", how] = ask(deployment.named_by(deployment.at(observer.port)).master_port, "SET", "a", 1)
             observer.first.start()
@@ -228,9 +273,11 @@ def loss_of_replica(how: str) -> Callable[[Deployment], Observations]:
         deployment.let_decide(master)
         observer = Observer(deployment, master, deployment.others(master)[0])
         with sampling(observer, f"a {how} and a start"):
+            failed_at = time.monotonic()
             observer.first.end(how)
             observer.wait_for_down(2)
             observer.note_state(how)
+            observer.note_down_times(how, failed_at)
             observer.note_events(how, "+sdown")
             observer.first.start()
             settled(deployment)
@@ -259,6 +306,7 @@ def partition(role: str) -> Callable[[Deployment], Observations]:
         host = master if role == "master" else deployment.others(master)[0]
         observer = Observer(deployment, host, master)
         suffix = " at a cut-off master" if host is master else ""
+        failed_at = time.monotonic()
         with deployment.isolating(host):
             # Two Sentinels and two servers, and in slotcast the node's own replica port as well.
             wait("both peers are missed", lambda: (count_down(observer.port) or 0) >= 4 or not deployment.named_by(host))
@@ -271,6 +319,9 @@ def partition(role: str) -> Callable[[Deployment], Observations]:
             observer.seen[f"+switch-master{suffix}", "cut off"] = observer.has_heard("+switch-master")
             missed = {text.split()[0] for channel, text in observer.events if channel == "+sdown"}
             observer.seen[f"+sdown{suffix}", "cut off"] = missed
+            observer.note_down_times("cut off", failed_at)
+            if host is not master:
+                observer.note_fields("cut off", is_cut_off=True)
         wait("the master takes writes again", lambda: ask(settled(deployment).master_port, "SET", "a", 1).value == "OK")
         return observer.seen
 

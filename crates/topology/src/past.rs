@@ -10,7 +10,7 @@ use std::time::Duration;
 use slotcast_base::id::GroupId;
 use tokio::time::Instant;
 
-use crate::view::{FormerMap, Masters, Past, View};
+use crate::view::{DownSince, FormerMap, Masters, Past, View};
 
 /// How long clients are expected to go on using a slot map that has been replaced.
 pub const MAP_LIFETIME: Duration = Duration::from_secs(15);
@@ -78,7 +78,23 @@ impl View {
         if !before.unreachable.is_empty() {
             past.missed_until = Some(now);
         }
+        past.down_since = self.down_since(&before.past.down_since, now);
         self.past = past;
+    }
+
+    fn down_since(&self, before: &DownSince, now: Instant) -> DownSince {
+        let master = self.sentinel_master().is_none().then(|| before.master.unwrap_or(now));
+        let mut since = DownSince { master, ..DownSince::default() };
+        for (id, node) in &self.topology.nodes {
+            let is_unreachable = self.unreachable.contains(id) || !node.is_addressable();
+            if is_unreachable {
+                since.unreachable.insert(*id, *before.unreachable.get(id).unwrap_or(&now));
+            }
+            if is_unreachable || self.stopping.contains(id) {
+                since.unavailable.insert(*id, *before.unavailable.get(id).unwrap_or(&now));
+            }
+        }
+        since
     }
 
     /// Whether all nodes have answered without a break for so long.

@@ -68,6 +68,19 @@ pub struct Past {
     pub(crate) missed_until: Option<Instant>,
     /// When each shard without a leader lost its last one.
     pub(crate) vacant_since: BTreeMap<GroupId, Instant>,
+    /// Since when nodes have been down.
+    pub down_since: DownSince,
+}
+
+/// When each failure that still lasts has begun, for the Sentinel port's `s-down-time`.
+#[derive(Clone, Debug, Default)]
+pub struct DownSince {
+    /// The nodes that do not answer, or that clients cannot find by their name.
+    pub unreachable: BTreeMap<NodeId, Instant>,
+    /// The same nodes, and those that are stopping.
+    pub unavailable: BTreeMap<NodeId, Instant>,
+    /// Set while this node knows no master for the Sentinels to name.
+    pub master: Option<Instant>,
 }
 
 impl View {

@@ -45,11 +45,11 @@ const BACKOFF: (Duration, Duration) = (Duration::from_millis(20), Duration::from
 /// A broken connection may come back this long before its peer is called unreachable.
 const GRACE: Duration = Duration::from_millis(100);
 /// Between two looks for signs of life.
-const PING: Duration = Duration::from_millis(100);
+pub const PING: Duration = Duration::from_millis(100);
 /// After so many looks without a sign, by lane, a ping asks for one. Whether a peer is reachable the control lane tells.
 const QUIET: [u32; 3] = [1, 5, 5];
 /// Looks without a sign of life before the peer is called unreachable: half a second.
-const SILENT_PINGS: u32 = 5;
+pub const SILENT_PINGS: u32 = 5;
 /// The same before the connection is given up: its calls fail and it is made anew. TCP repeats what was not received
 /// after pauses that double, so once a cut is over an old connection may stay silent for as long as the cut has lasted,
 /// while a new one works at once.

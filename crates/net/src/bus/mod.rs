@@ -53,6 +53,9 @@ use crate::bus::secret::Secret;
 use crate::bus::stream::Room;
 use crate::bus::transport::Transport;
 
+/// A peer that gives no sign of life for so long is unreachable.
+pub const UNREACHABLE_AFTER: Duration = link::PING.saturating_mul(link::SILENT_PINGS);
+
 /// This node's end of the bus. A cheap handle.
 #[derive(Clone)]
 pub struct Bus(Arc<Inner>);

@@ -4,15 +4,18 @@ use slotcast_base::glob;
 use slotcast_base::version;
 use slotcast_command::error::CommandError;
 use slotcast_command::spec::Flags;
+use slotcast_net::bus::UNREACHABLE_AFTER;
 use slotcast_topology::change::Change;
 use slotcast_wire::args::Args;
 use slotcast_wire::reply::Reply;
+use tokio::time::Instant;
 
 use crate::context::Context;
 use crate::entry::Entry;
 use crate::info::is_asked_for;
 use crate::row::{Refused, Row, SessionFn};
 use crate::sentinel::deployment::{Deployment, Instance};
+use crate::shared::clients::Profile;
 use crate::verdict::Verdict;
 use crate::{REDIS_VERSION, Session, VERSION};
 
@@ -157,7 +160,8 @@ fn replicas(session: &mut Session, context: &Context, args: Args<'_>, reply: &mu
     for replica in &deployment.replicas {
         let further = [
             ("role-reported", "slave"),
-            ("master-link-status", if replica.is_down { "err" } else { "ok" }),
+            ("master-link-down-time", &replica.down_time(Instant::now()).unwrap_or(0).to_string()),
+            ("master-link-status", if replica.is_down() { "err" } else { "ok" }),
             ("master-host", &deployment.master.host),
             ("master-port", &deployment.master.port.to_string()),
             ("slave-priority", "100"),
@@ -180,16 +184,20 @@ fn sentinels(session: &mut Session, context: &Context, args: Args<'_>, reply: &m
 /// Writes the fields that every instance has, and `further` ones.
 fn describe(instance: &Instance, role: &str, name: &str, further: &[(&str, &str)], reply: &mut Reply<'_>) {
     let id = if role == "slave" { instance.node.as_replica() } else { instance.node };
-    let flags = if instance.is_down { format!("s_down,{role},disconnected") } else { role.to_owned() };
+    let flags = if instance.is_down() { format!("s_down,{role},disconnected") } else { role.to_owned() };
     let fields = [
         ("name", name),
         ("ip", &instance.host),
         ("port", &instance.port.to_string()),
         ("runid", &id.to_string()),
         ("flags", &flags),
+        ("down-after-milliseconds", &UNREACHABLE_AFTER.as_millis().to_string()),
     ];
-    reply.map(fields.len() + further.len());
-    for (field, value) in fields.iter().chain(further) {
+    // rueidis tells a dead replica by the presence of this field, not by the flags.
+    let down_time = instance.down_time(Instant::now()).map(|millis| millis.to_string());
+    let down_time = down_time.as_deref().map(|millis| ("s-down-time", millis));
+    reply.map(fields.len() + down_time.iter().len() + further.len());
+    for (field, value) in fields.iter().chain(&down_time).chain(further) {
         reply.bulk(field.as_bytes());
         reply.bulk(value.as_bytes());
     }
@@ -200,7 +208,7 @@ fn check_quorum(session: &mut Session, context: &Context, args: Args<'_>, reply:
     let deployment = named(session, context, args)?;
     let usable = deployment.as_ref().map_or(1, Deployment::usable_sentinels);
     let can_elect = deployment.is_some_and(|Deployment { master, view, .. }| {
-        !master.is_down && view.topology.shards.keys().all(|shard| view.reaches_quorum(*shard))
+        !master.is_down() && view.topology.shards.keys().all(|shard| view.reaches_quorum(*shard))
     });
     if !can_elect {
         let text = format!(
@@ -224,7 +232,7 @@ fn fail_over(session: &mut Session, context: &Context, args: Args<'_>, _: &mut R
         .master_candidates()
         .into_iter()
         .map(|(id, _)| id)
-        .filter(|id| !master.is_down && *id != master.node && view.would_keep_as_master(*id))
+        .filter(|id| !master.is_down() && *id != master.node && view.would_keep_as_master(*id))
         .min_by_key(|id| Some(*id) != leader)
         .ok_or(NO_SUCCESSOR)?;
     Ok(Verdict::ChangeTopology(Box::new(Change::NameMaster {
@@ -267,12 +275,14 @@ fn info(session: &mut Session, context: &Context, args: Args<'_>, reply: &mut Re
         format!("redis_version:{REDIS_VERSION}"),
         format!("slotcast_version:{VERSION}"),
         "redis_mode:sentinel".to_owned(),
+        format!("arch_bits:{}", usize::BITS),
         format!("run_id:{}", context.run_id),
         format!("tcp_port:{}", session.client.local_addr.port()),
+        format!("server_time_usec:{}", context.clock.machine() * 1000),
         format!("uptime_in_seconds:{uptime}"),
         format!("uptime_in_days:{}", uptime / 86_400),
     ];
-    let clients = vec![format!("connected_clients:{}", context.connections(Some(session.port)).len())];
+    let clients = client_counts(session, context);
     let deployment = Deployment::seen_by(session, context);
     let mut sentinel = vec![format!("sentinel_masters:{}", deployment.iter().len())];
     // A node has no TILT mode, notification scripts or simulated failures. Exporters expect the fields all the same.
@@ -281,7 +291,7 @@ fn info(session: &mut Session, context: &Context, args: Args<'_>, reply: &mut Re
     }
     sentinel.push("sentinel_tilt_since_seconds:-1".to_owned());
     if let Some(Deployment { name, master, replicas, sentinels, .. }) = deployment {
-        let status = if master.is_down { "sdown" } else { "ok" };
+        let status = if master.is_down() { "sdown" } else { "ok" };
         sentinel.push(format!(
             "master0:name={name},status={status},address={},slaves={},sentinels={}",
             master.address(),
@@ -296,4 +306,30 @@ fn info(session: &mut Session, context: &Context, args: Args<'_>, reply: &mut Re
         .collect();
     reply.bulk(sections.join("\r\n").as_bytes());
     Ok(Verdict::Replied)
+}
+
+/// The lines of INFO's section Clients, which counts only the connections of the Sentinel port.
+fn client_counts(session: &Session, context: &Context) -> Vec<String> {
+    let clients = context.connections(Some(session.port));
+    let count = |matches: fn(&Profile) -> bool| {
+        clients.iter().filter(|client| matches(&client.profile.lock())).count()
+    };
+    let mut lines = vec![
+        format!("connected_clients:{}", clients.len()),
+        format!("maxclients:{}", context.config.live().maxclients),
+        format!("tracking_clients:{}", count(|profile| profile.tracking.on)),
+        format!("pubsub_clients:{}", count(Profile::is_subscriber)),
+    ];
+    // The port has no command that blocks on a key or watches one.
+    for field in [
+        "blocked_clients",
+        "watching_clients",
+        "clients_in_timeout_table",
+        "total_watched_keys",
+        "total_blocking_keys",
+        "total_blocking_keys_on_nokey",
+    ] {
+        lines.push(format!("{field}:0"));
+    }
+    lines
 }

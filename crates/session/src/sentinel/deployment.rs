@@ -6,6 +6,7 @@ use slotcast_base::id::NodeId;
 use slotcast_base::version;
 use slotcast_topology::Ports;
 use slotcast_topology::view::View;
+use tokio::time::Instant;
 
 use crate::Session;
 use crate::cluster::naming::Naming;
@@ -20,11 +21,21 @@ pub struct Instance {
     pub node: NodeId,
     pub host: String,
     pub port: u16,
-    /// Redis's `s_down`: this node cannot tell that the port serves.
-    pub is_down: bool,
+    /// Since when this node cannot tell that the port serves.
+    pub down_since: Option<Instant>,
 }
 
 impl Instance {
+    /// Redis's `s_down`.
+    pub fn is_down(&self) -> bool {
+        self.down_since.is_some()
+    }
+
+    /// For how many milliseconds the instance has been down.
+    pub fn down_time(&self, now: Instant) -> Option<u128> {
+        self.down_since.map(|since| now.saturating_duration_since(since).as_millis())
+    }
+
     /// Clients know an instance by its address alone.
     pub fn address(&self) -> String {
         format!("{}:{}", self.host, self.port)
@@ -54,18 +65,20 @@ impl Deployment {
         let naming = Naming::of(context, &session.client);
         let tls = session.port.tls;
         let topology = &view.topology;
+        let failures = &view.past.down_since;
         let instance = |id: NodeId, ports: Ports| {
             let node = topology.nodes.get(&id)?;
             // Clients set TLS for Sentinels and for masters separately, so a port of the other kind will do.
             let port = [ports.of(tls), ports.of(!tls)].into_iter().find(|port| *port != 0)?;
-            let is_down = view.unreachable.contains(&id) || !node.is_addressable();
-            Some(Instance { node: id, host: naming.host(node), port, is_down })
+            let down_since = failures.unreachable.get(&id).copied();
+            Some(Instance { node: id, host: naming.host(node), port, down_since })
         };
 
-        let known = view.sentinel_master().filter(|_| context.clients.outage.current(&view).is_none());
+        let outage = context.clients.outage.since(&view);
+        let known = view.sentinel_master().filter(|_| outage.is_none());
         let named = known.map(|(id, _)| id).or_else(|| likely_master(&view))?;
         let mut master = instance(named, topology.nodes.get(&named)?.standalone.data)?;
-        master.is_down = known.is_none();
+        master.down_since = failures.master.into_iter().chain(outage).min();
 
         let mut replicas = Vec::new();
         for id in
@@ -73,7 +86,9 @@ impl Deployment {
         {
             let node = topology.nodes.get(&id).filter(|node| !node.standalone.sentinel.are_none());
             if let Some(mut replica) = node.and_then(|node| instance(id, node.replica_ports)) {
-                replica.is_down |= view.stopping.contains(&id) || id == view.me && master.is_down;
+                let own_outage = master.down_since.filter(|_| id == view.me);
+                replica.down_since =
+                    failures.unavailable.get(&id).copied().into_iter().chain(own_outage).min();
                 replicas.push(replica);
             }
         }
@@ -86,14 +101,14 @@ impl Deployment {
         let quorum = topology.shards.values().next()?.voting().count() / 2 + 1;
         let name = context.config.startup.sentinel_name.clone();
         let deployment = Self { name, master, replicas, sentinels, quorum, view };
-        let is_unsure = deployment.master.is_down || deployment.is_tentative();
+        let is_unsure = deployment.master.is_down() || deployment.is_tentative();
         (!is_unsure || context.clock.now() >= context.started + MEETING).then_some(deployment)
     }
 
     /// Whether the master is only this node's guess: it misses the recorded one, which the others may still reach.
     pub fn is_tentative(&self) -> bool {
         let is_missed = |id| self.view.unreachable.contains(&id) && !self.view.stopping.contains(&id);
-        !self.master.is_down && self.view.topology.sentinel_master.is_some_and(is_missed)
+        !self.master.is_down() && self.view.topology.sentinel_master.is_some_and(is_missed)
     }
 
     /// The Sentinels that answer, including this one.

@@ -37,9 +37,9 @@ fn of_master(before: &Deployment, now: &Deployment) -> Vec<Event> {
     let old = &before.master;
     let new = &now.master;
     let mut events = Vec::new();
-    let mut was_down = old.is_down;
+    let mut was_down = old.is_down();
     if has_switched(before, now) {
-        if !was_down && !new.is_down && now.view.unreachable.contains(&old.node) {
+        if !was_down && !new.is_down() && now.view.unreachable.contains(&old.node) {
             events.push(("+sdown", describe(old)));
             events.push((
                 "+odown",
@@ -52,7 +52,7 @@ fn of_master(before: &Deployment, now: &Deployment) -> Vec<Event> {
         ));
         was_down = false;
     }
-    events.extend(transition(was_down, new.is_down).map(|channel| (channel, describe(new))));
+    events.extend(transition(was_down, new.is_down()).map(|channel| (channel, describe(new))));
     events
 }
 
@@ -63,8 +63,8 @@ fn changes(
     arrival: &'static str,
 ) -> impl Iterator<Item = &'static str> {
     let before = known.iter().find(|other| other.port == instance.port && other.host == instance.host);
-    let was_down = before.is_some_and(|before| before.is_down);
-    before.is_none().then_some(arrival).into_iter().chain(transition(was_down, instance.is_down))
+    let was_down = before.is_some_and(|before| before.is_down());
+    before.is_none().then_some(arrival).into_iter().chain(transition(was_down, instance.is_down()))
 }
 
 fn transition(was_down: bool, is_down: bool) -> Option<&'static str> {

@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 
 use parking_lot::Mutex;
 use slotcast_topology::view::View;
+use tokio::time::Instant;
 
 /// Why a node cannot serve.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,13 +54,16 @@ pub fn is_cut_off(view: &View) -> bool {
 pub struct Declared {
     /// Spares requests the lock.
     is_on: AtomicBool,
-    outage: Mutex<Option<Outage>>,
+    /// With its beginning, which a change of its kind does not move.
+    outage: Mutex<Option<(Outage, Instant)>>,
 }
 
 impl Declared {
     /// Begins, changes or ends it.
-    pub fn set(&self, outage: Option<Outage>) {
-        *self.outage.lock() = outage;
+    pub fn set(&self, outage: Option<Outage>, now: Instant) {
+        let mut declared = self.outage.lock();
+        let since = declared.map_or(now, |(_, since)| since);
+        *declared = outage.map(|outage| (outage, since));
         self.is_on.store(outage.is_some(), SeqCst);
     }
 
@@ -69,9 +73,16 @@ impl Declared {
         self.is_on.load(SeqCst)
     }
 
+    /// When the [current](Self::current) outage was declared.
+    pub fn since(&self, view: &View) -> Option<Instant> {
+        self.current(view)?;
+        self.outage.lock().map(|(_, since)| since)
+    }
+
     /// As it is now: one that a view has shown ends with the first view that doesn't.
     pub fn current(&self, view: &View) -> Option<Outage> {
-        match (*self.outage.lock())? {
+        let (outage, _) = (*self.outage.lock())?;
+        match outage {
             Outage::CutOff | Outage::Leaderless => Outage::seen_in(view),
             lasting => Some(lasting),
         }
