@@ -91,6 +91,14 @@ fn outgrows(megabytes: [usize; NODES], flags: &str) {
         for n in 0..NODES {
             let reply = volumes.ask(n, &["SETRANGE", "sparse", &beyond_the_volume, "x"]);
             assert!(reply.starts_with(REFUSAL), "{reply}");
+            let mut client = slotcast_testkit::client::connect(volumes.cluster.ports[n] + OFFSET);
+            assert_eq!(client.ask("MULTI"), "OK");
+            assert_eq!(client.ask(&format!("SETRANGE sparse {beyond_the_volume} x")), "QUEUED");
+            let reply = client.ask("EXEC");
+            assert!(
+                reply.contains(&format!("EXECABORT Transaction discarded because of: {}", &REFUSAL[1..])),
+                "{reply}"
+            );
         }
     }
     let refusal = volumes.add(megabytes[1], &[0, 1, 2]).unwrap();

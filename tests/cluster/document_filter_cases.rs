@@ -57,7 +57,7 @@ pub fn what_never_fits_is_refused(port: u16) {
     client.says("EVAL return~redis.pcall('bf.add',KEYS[1],'more') 1 k", "-OOM");
     for requests in [reserve, format!("BF.RESERVE k {STEEP}; {fill}"), multiply.clone()] {
         let replies = client.ask(&format!("MULTI; DEL k; {requests}; EXEC; BF.CARD k"));
-        assert!(replies.ends_with("-EXECABORT; 80") || replies.ends_with("-OOM; 80"), "{replies}");
+        assert!(replies.ends_with("-EXECABORT; 80"), "{replies}");
     }
     // What is ahead of it has put another filter at the key.
     let script = format!("EVAL redis.call('bf.reserve',KEYS[1],'{}') 1 k", STEEP.replace(' ', "','"));

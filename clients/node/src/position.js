@@ -20,6 +20,8 @@ const UNNAMED = "4294967295:";
 /** The history of what was read at a node that has no log of the shard. Nothing of it can be kept. */
 export const NO_LOG = "";
 
+const ABORTED = "EXECABORT Transaction discarded because of: ";
+
 /** What the standalone port of a node without a replica answers until all nodes are upgraded. @param {any} error */
 export const lacksLog = (error) => error?.name === "ReplyError" && error.message.startsWith("ERR This takes a replica of the shard");
 
@@ -32,6 +34,8 @@ export const isInexact = (history) => history.startsWith(UNNAMED);
  */
 export async function transact(client, ...commands) {
   const replies = await client.multi(commands).exec().catch((/** @type {any} */ error) => {
+    // The cause of a refusal at EXEC decides whether trying again is of any use.
+    if (error.message?.startsWith(ABORTED)) error.message = error.message.slice(ABORTED.length);
     throw error.previousErrors?.[0] ?? error;
   });
   if (replies?.length !== commands.length) throw new Error("a transaction was answered in part");

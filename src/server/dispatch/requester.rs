@@ -66,8 +66,11 @@ impl Requester<'_> {
     }
 }
 
+/// How EXEC's error begins, before its cause.
+pub const ABORTED: &str = "EXECABORT Transaction discarded because of: ";
+
 /// What EXEC answers if it cannot even begin.
-fn aborted(error: &CommandError) -> CommandError {
+pub fn aborted(error: &CommandError) -> CommandError {
     let why = error.0.strip_prefix("ERR ").unwrap_or(&error.0);
-    CommandError(format!("EXECABORT Transaction discarded because of: {why}").into())
+    CommandError(format!("{ABORTED}{why}").into())
 }

@@ -23,7 +23,7 @@ use crate::server::Server;
 use crate::server::dispatch::step::Refusal;
 use crate::server::forwarded::limits::{MAX_JOINED, patience};
 use crate::server::forwarded::readers::in_turn;
-use crate::server::forwarded::writes::examine;
+use crate::server::forwarded::writes::{as_reply, examine};
 use crate::server::script::attendant::{Attendant, bytes_of, has_gone};
 use crate::server::wait::pending::UNCERTAIN;
 
@@ -69,6 +69,7 @@ fn admit(server: &Arc<Server>, shard: &Arc<Shard>, message: &[u8]) -> Option<Res
             Some(Ok([job.clone(), job]))
         }
         Ok(_) => None,
+        Err(Refusal::Lasting(error)) => Some(Err(as_reply(&write, error).into())),
         Err(refusal) => Some(Err(refusal)),
     }
 }

@@ -35,6 +35,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use crate::server::Server;
 use crate::server::dispatch::admission::disk::may_amplify;
 use crate::server::dispatch::remote::{Remote, on_behalf};
+use crate::server::dispatch::requester::aborted;
 use crate::server::dispatch::scripts::Scripted;
 use crate::server::dispatch::step::{Obstacle, Position, Refusal};
 use crate::server::forwarded::limits::patience;
@@ -219,7 +220,7 @@ fn submit(server: &Arc<Server>, shard: &Arc<Shard>, message: &[u8], measures: bo
         };
         let (steps, units) = match steps {
             Ok((steps, units)) => tagged(tag, steps, units),
-            Err(Refusal::Lasting(error)) if write.may_fail => failed(tag, Some(&error)),
+            Err(Refusal::Lasting(error)) if write.may_fail => failed(tag, Some(&as_reply(&write, error))),
             Err(Refusal::Passing(Obstacle::Lock(taken))) => return Taken::Parks(taken),
             Err(Refusal::Passing(Obstacle::Room)) if tells_reasons(shard) => {
                 return Taken::LacksRoom;
@@ -246,6 +247,15 @@ fn submit(server: &Arc<Server>, shard: &Arc<Shard>, message: &[u8], measures: bo
     let taken = Errand::all_of(message).ok()?.1.into_iter().map(each).collect();
     proposer.submit_all(pieces);
     Some(taken)
+}
+
+/// The reply to a batch's first step, which is refused with `error`. A transaction gets EXECABORT, as from the node of its client.
+pub(super) fn as_reply(write: &Write<'_>, error: CommandError) -> CommandError {
+    let is_transaction = match write.scripts.first() {
+        Some((0, script)) => script.watched.is_some(),
+        _ => matches!(Units::of(write.units).next_whole(), Some((_, _, Ok(Unit::Transaction { .. })))),
+    };
+    if is_transaction { aborted(&error) } else { error }
 }
 
 fn has_allocations(message: &[u8]) -> bool {

@@ -24,7 +24,7 @@ fn the_room_that_a_deletion_has_made_is_there_at_every_node() {
         follower.says("SET small 1", "-OOM");
         // A follower that has fallen behind relays, and then only EXEC is refused.
         let replies = follower.ask("MULTI; SET small 1; EXEC");
-        assert!(replies.ends_with("-EXECABORT") || replies.ends_with("-OOM"), "{replies}");
+        assert!(replies.ends_with("-EXECABORT"), "{replies}");
         refused_in_queue += usize::from(replies == "OK; -OOM; -EXECABORT");
         leader.says("DEL large", "1");
         follower.says("SET small 1", "OK");

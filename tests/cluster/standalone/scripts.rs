@@ -171,8 +171,8 @@ fn a_lock_that_is_renewed_is_never_gone(cluster: &Cluster, lifetime: u64) -> boo
     }
     for replies in seen {
         // Only the leader knows of the script when a request is queued.
-        let replies = replies.replace("EXECABORT", "BUSY").replace("QUEUED", "-BUSY");
-        assert_eq!(replies, "-BUSY; -BUSY; OK; -BUSY; -BUSY; OK; -BUSY; 1");
+        let replies = replies.replace("QUEUED", "-BUSY");
+        assert_eq!(replies, "-BUSY; -BUSY; OK; -BUSY; -EXECABORT; OK; -BUSY; 1");
     }
     holder.says("GET lock", "mine");
     true

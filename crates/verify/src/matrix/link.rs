@@ -265,7 +265,8 @@ impl Link {
     fn judge(&mut self, reply: Frame, command: &str, may_load: bool, may_fail: bool) -> Outcome {
         let Some(error) = reply.as_error() else { return Outcome::Done(reply) };
         let scene = self.case.scene.clone();
-        let code = error.split(' ').next().unwrap_or_default();
+        let cause = error.strip_prefix("EXECABORT Transaction discarded because of: ").unwrap_or(&error);
+        let code = cause.split(' ').next().unwrap_or_default();
         let is_allowed = match code {
             _ if self.expected.iter().any(|expected| error.contains(expected)) => true,
             "MOVED" => scene.setup.way == Way::Cluster,
