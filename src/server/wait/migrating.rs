@@ -28,6 +28,7 @@ use tokio::time::timeout;
 
 use crate::server::connection::Connection;
 use crate::server::dispatch::Dispatch;
+use crate::server::dispatch::requester::ABORTED;
 use crate::server::dispatch::scripts::busy::wait_for_script;
 use crate::server::dispatch::step::{Obstacle, Refusal, Step, Task};
 use crate::server::wait::pending::Deferred;
@@ -72,20 +73,33 @@ fn read_parcel(dispatch: &mut Dispatch<'_>, key: &[u8]) -> Result<Option<Parcel>
     wait_for_script(turn, shard, &Needs::Slot(slot))?;
     // The other server is likely to have the same limit.
     let most = LARGE_BYTES.min(turn.server.context.config.live().proto_max_bulk_len / 4);
-    Ok(locked.live(key).map(|record| Parcel {
+    let parcel = locked.live(key).map(|record| Parcel {
         watched: Watched { database, key: key.into(), stamp: locked.stamp(key) },
         ttl: record.expires_at().map_or(0, |at| at.saturating_sub(now).max(1)),
         value: match Content::from(record.value()).size() > most {
             true => Packed::Large(Arc::new(record.copy_under(key))),
             false => Packed::Payload(dump(record.value())),
         },
-    }))
+    });
+    drop(locked);
+    // As for any read, the slot and the lease are checked afterwards.
+    if !shard.ownership.serves(slot) {
+        return Err(Refusal::PARK);
+    }
+    let leases = dispatch.router().leases();
+    if !leases.are_valid() || leases.is_revoked(turn, shard) {
+        return Err(Refusal::Passing(Obstacle::Lease(shard.clone())));
+    }
+    Ok(parcel)
 }
 
 impl Connection {
     /// Moves the keys, and answers.
     pub(crate) async fn migrate(&mut self, migration: &Migration) {
+        let mark = self.output.len();
         let moved = self.move_keys(migration).await;
+        // The waits and removals answer as if they were requests of their own. None of that may reach the client.
+        self.output.truncate(mark);
         let reply = &mut Reply::new(&mut self.output, self.session.proto);
         match moved {
             Ok(0) => reply.simple("NOKEY"),
@@ -160,15 +174,14 @@ impl Connection {
     /// A key as it is now, if there is one.
     async fn pack(&mut self, key: &[u8]) -> Result<Option<Parcel>, String> {
         loop {
-            let mark = self.output.len();
-            let packed = self.dispatching(|dispatch| {
-                let packed = read_parcel(dispatch, key).map_err(|refusal| dispatch.client.refuse(refusal));
-                if dispatch.router().leases().are_valid() { packed } else { Err(Step::PARK) }
-            });
-            match packed {
+            let obstacle = match self.dispatching(|dispatch| read_parcel(dispatch, key)) {
                 Ok(parcel) => return Ok(parcel),
-                Err(Step::Retry(obstacle)) if self.is_overcome(&obstacle).await => {}
-                Err(_) => return Err(self.take_reply(mark)),
+                Err(Refusal::Lasting(error)) => return Err(error.0.into_owned()),
+                Err(Refusal::Passing(obstacle)) => obstacle,
+            };
+            let mark = self.output.len();
+            if !self.is_overcome(&obstacle).await {
+                return Err(self.take_reply(mark));
             }
         }
     }
@@ -176,7 +189,7 @@ impl Connection {
     /// Waits until an obstacle may be gone; false: an error is written.
     async fn is_overcome(&mut self, obstacle: &Obstacle) -> bool {
         let deferred = match self.overcome(obstacle, "migrate").await {
-            Deferred::Instead(_) => self.overcome(&Obstacle::Leader, "migrate").await,
+            Deferred::Instead(_) => self.overcome(&Obstacle::Rejection, "migrate").await,
             deferred => deferred,
         };
         matches!(deferred, Deferred::Again)
@@ -199,7 +212,7 @@ impl Connection {
                 Step::Wait(Task::Transaction(mut planned)) => {
                     match self.execute(&mut planned, &mut None).await {
                         Deferred::Answered => break,
-                        _ => Obstacle::Leader,
+                        _ => Obstacle::Rejection,
                     }
                 }
                 _ => break,
@@ -213,7 +226,8 @@ impl Connection {
         match self.take_reply(mark) {
             reply if reply.starts_with(':') => Ok(true),
             reply if reply == "*-1" || reply == "_" => Ok(false),
-            error => Err(error),
+            // The client has sent no EXEC.
+            error => Err(error.strip_prefix(ABORTED).unwrap_or(&error).to_owned()),
         }
     }
 

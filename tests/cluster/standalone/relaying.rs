@@ -3,6 +3,7 @@
 mod crowds;
 mod large;
 mod queries;
+mod refusals;
 mod rerouted;
 
 use std::net::Shutdown;
