@@ -11,6 +11,7 @@ pub mod id;
 pub mod log_clock;
 pub mod metrics;
 pub mod prefetch;
+pub mod quota;
 pub mod share;
 pub mod shrinkage;
 pub mod suspend;

@@ -79,6 +79,9 @@ pub fn tracking_among(
         true => session.tracking.enabled(&options)?,
         false => Tracking::default(),
     };
+    // The Sentinel port may have no password.
+    let limit = (!session.port.sentinel).then(|| context.config.live().client_query_buffer_limit);
+    tracking.check_size(limit)?;
     if tracking.on && session.port.standalone && lacks_a_replica(context) {
         return Err(CommandError::text(
             "ERR CLIENT TRACKING at the standalone port needs a replica of every shard on this node: raise the number of copies to that of the nodes",

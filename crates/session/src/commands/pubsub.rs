@@ -64,7 +64,7 @@ const SUBCOMMANDS: &[Row] = &[
 ];
 
 const TOO_MANY: CommandError =
-    CommandError::text("ERR Too many subscriptions: this connection holds as many as are allowed");
+    CommandError::text("ERR Too many subscriptions: they exceed client-query-buffer-limit");
 
 /// The names of a kind's confirmations.
 const fn words(kind: Kind) -> (&'static [u8], &'static [u8]) {
@@ -102,9 +102,14 @@ fn sunsubscribe(session: &mut Session, context: &Context, args: Args<'_>, reply:
 }
 
 fn join(session: &mut Session, context: &Context, kind: Kind, args: Args<'_>, reply: &mut Reply<'_>) -> Ran {
+    let limit = context.config.live().client_query_buffer_limit;
     for name in args.from(1) {
+        let Ok(is_new) = session.subscriptions.add(kind, name, limit) else {
+            session.show_subscriptions();
+            return Err(TOO_MANY);
+        };
         // The Sentinel port's channels are apart from the applications'.
-        if session.subscriptions.add(kind, name).map_err(|_| TOO_MANY)? && !session.port.sentinel {
+        if is_new && !session.port.sentinel {
             context.subscribers.subscribe(kind, name, session.client.id, session.port);
         }
         confirm(session, kind, words(kind).0, Some(name), reply);

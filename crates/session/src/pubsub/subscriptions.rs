@@ -3,12 +3,13 @@
 
 use std::collections::BTreeSet;
 
+use slotcast_base::quota::Quota;
+
 use crate::pubsub::registry::Kind;
 
-/// Channels, patterns and shard channels a connection may hold together; one more is refused.
-pub const MAX_SUBSCRIPTIONS: usize = 1 << 18;
-/// Bytes their names may take together, likewise.
-pub const MAX_BYTES: usize = 64 << 20;
+/// For channels, patterns and shard channels together; one beyond it is refused. A name's bytes count twice, because the registry
+/// has a copy. The overhead includes the registry's set of subscribers.
+const QUOTA: Quota = Quota { overhead: 256, granted_items: 1 << 18, granted_bytes: 2 * (64 << 20) };
 
 /// What a name takes besides its bytes, about: its place in a set, and what the allocator adds.
 const A_NAME: usize = 48;
@@ -27,12 +28,12 @@ pub struct Subscriptions {
 }
 
 impl Subscriptions {
-    /// Adds one; false: it was there.
-    pub fn add(&mut self, kind: Kind, name: &[u8]) -> Result<bool, TooMany> {
+    /// Adds one; false: it was there. `limit` is `client-query-buffer-limit`.
+    pub fn add(&mut self, kind: Kind, name: &[u8], limit: u64) -> Result<bool, TooMany> {
         if self.names[kind as usize].contains(name) {
             return Ok(false);
         }
-        if self.len() >= MAX_SUBSCRIPTIONS || self.bytes + name.len() > MAX_BYTES {
+        if !QUOTA.admits(self.len() + 1, 2 * (self.bytes + name.len()), limit) {
             return Err(TooMany);
         }
         self.bytes += name.len();
@@ -104,10 +105,10 @@ mod tests {
     #[test]
     fn each_is_held_once_and_counted_as_redis_counts() {
         let mut held = Subscriptions::default();
-        assert_eq!(held.add(Kind::Channel, b"a"), Ok(true));
-        assert_eq!(held.add(Kind::Channel, b"a"), Ok(false));
-        assert_eq!(held.add(Kind::Pattern, b"a"), Ok(true));
-        assert_eq!(held.add(Kind::Shard, b"a"), Ok(true));
+        assert_eq!(held.add(Kind::Channel, b"a", 0), Ok(true));
+        assert_eq!(held.add(Kind::Channel, b"a", 0), Ok(false));
+        assert_eq!(held.add(Kind::Pattern, b"a", 0), Ok(true));
+        assert_eq!(held.add(Kind::Shard, b"a", 0), Ok(true));
         assert_eq!((held.len(), held.counted_with(Kind::Pattern), held.counted_with(Kind::Shard)), (3, 2, 1));
         assert!(held.remove(Kind::Channel, b"a") && !held.remove(Kind::Channel, b"a"));
         assert_eq!(held.take(Kind::Shard).len(), 1);
@@ -117,9 +118,9 @@ mod tests {
     #[test]
     fn names_are_limited_by_their_bytes() {
         let mut held = Subscriptions::default();
-        assert_eq!(held.add(Kind::Channel, &vec![0; MAX_BYTES]), Ok(true));
-        assert_eq!(held.add(Kind::Pattern, b"x"), Err(TooMany));
+        assert_eq!(held.add(Kind::Channel, &vec![0; 64 << 20], 0), Ok(true));
+        assert_eq!(held.add(Kind::Pattern, b"x", 0), Err(TooMany));
         held.take(Kind::Channel);
-        assert_eq!(held.add(Kind::Pattern, b"x"), Ok(true));
+        assert_eq!(held.add(Kind::Pattern, b"x", 0), Ok(true));
     }
 }

@@ -3,12 +3,13 @@
 
 use std::collections::BTreeSet;
 
+use slotcast_base::quota::Quota;
 use slotcast_command::error::CommandError;
 
-/// Prefixes a connection may name, in number and in bytes together; CLIENT TRACKING refuses more.
-pub const MAX_PREFIXES: usize = 1024;
-/// See [`MAX_PREFIXES`].
-pub const MAX_PREFIX_BYTES: usize = 64 << 10;
+/// Copies of a prefix: in the session, its profile, its listener and the node's table of prefixes.
+const COPIES: usize = 4;
+/// For prefixes; CLIENT TRACKING refuses those beyond it.
+const QUOTA: Quota = Quota { overhead: 384, granted_items: 1024, granted_bytes: COPIES * (64 << 10) };
 
 /// What a connection that tracks is told about.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -119,7 +120,8 @@ impl Tracking {
 
     /// The prefixes with further ones; without further ones, all keys.
     fn with_prefixes(&self, further: &[&[u8]]) -> Result<BTreeSet<Box<[u8]>>, CommandError> {
-        for (at, prefix) in further.iter().enumerate() {
+        if let Some(at) = self.first_overlapping(further) {
+            let prefix = further[at];
             if let Some(other) = self.prefixes.iter().find(|other| overlap(other, prefix)) {
                 return Err(overlapping(prefix, "an existing", other));
             }
@@ -128,15 +130,40 @@ impl Tracking {
             }
         }
         let further = if further.is_empty() { &[&b""[..]] } else { further };
-        let all: BTreeSet<Box<[u8]>> =
-            self.prefixes.iter().cloned().chain(further.iter().map(|prefix| (*prefix).into())).collect();
-        if all.len() > MAX_PREFIXES || all.iter().map(|prefix| prefix.len()).sum::<usize>() > MAX_PREFIX_BYTES
-        {
-            return Err(CommandError::text(
-                "ERR Too many prefixes: a connection may name 1024, 64 KiB together",
-            ));
+        Ok(self.prefixes.iter().cloned().chain(further.iter().map(|prefix| (*prefix).into())).collect())
+    }
+
+    /// The place of the first of `further` that overlaps with another, or with an existing prefix.
+    fn first_overlapping(&self, further: &[&[u8]]) -> Option<usize> {
+        let existing = self.prefixes.iter().map(|prefix| (&**prefix, None));
+        let mut all = Vec::from_iter(existing.chain(further.iter().copied().zip((0..).map(Some))));
+        // In sorted order, all that begin with a prefix stand right behind it.
+        all.sort();
+        let (mut shortest, rest) = all.split_first()?;
+        let mut first = None;
+        for next in rest {
+            if next.0.starts_with(shortest.0) {
+                first = [first, shortest.1, next.1].into_iter().flatten().min();
+            } else {
+                shortest = next;
+            }
         }
-        Ok(all)
+        first
+    }
+
+    /// Refuses prefixes beyond `limit`, which is `client-query-buffer-limit`. Without one, only the minimum is granted.
+    pub fn check_size(&self, limit: Option<u64>) -> Result<(), CommandError> {
+        let count = self.prefixes.len();
+        let bytes = self.prefixes.iter().map(|prefix| COPIES * prefix.len()).sum();
+        match limit {
+            Some(limit) if !QUOTA.admits(count, bytes, limit) => {
+                Err(CommandError::text("ERR Too many prefixes: they exceed client-query-buffer-limit"))
+            }
+            None if !QUOTA.grants(count, bytes) => {
+                Err(CommandError::text("ERR Too many prefixes: a connection may name 1024, 64 KiB together"))
+            }
+            _ => Ok(()),
+        }
     }
 }
 
@@ -158,4 +185,28 @@ fn overlapping(prefix: &[u8], which: &str, other: &[u8]) -> CommandError {
         "ERR Prefix '{prefix}' overlaps with {which} prefix '{other}'. Prefixes for a single client must not overlap."
     );
     CommandError(text.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn sorting_finds_the_same_overlap_as_comparing_all_pairs(
+            existing in vec(vec(0..3u8, 0..5), 0..3),
+            further in vec(vec(0..3u8, 1..5), 0..6),
+        ) {
+            let prefixes = existing.iter().map(|prefix| prefix[..].into()).collect();
+            let tracking = Tracking { prefixes, ..Tracking::default() };
+            let expected = (0..further.len()).find(|at| {
+                existing.iter().chain(&further[at + 1..]).any(|other| overlap(other, &further[*at]))
+            });
+            let further = Vec::from_iter(further.iter().map(Vec::as_slice));
+            prop_assert_eq!(tracking.first_overlapping(&further), expected);
+        }
+    }
 }
