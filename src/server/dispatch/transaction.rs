@@ -76,9 +76,10 @@ impl Dispatch<'_> {
             // EXEC waits for any other obstacle.
             _ => {}
         }
-        match client.session.transaction.queue(args) {
+        let limit = turn.server.context.config.live().client_query_buffer_limit;
+        match client.session.transaction.queue(args, limit) {
             Ok(()) => client.reply().simple("QUEUED"),
-            Err(_) => return client.error(&CommandError::text("ERR Transaction is too large")),
+            Err(error) => return client.error(&error),
         }
         Step::Done
     }

@@ -183,19 +183,29 @@ impl Connection {
     }
 
     async fn watch_afar(&mut self, request: &OwnedArgs) -> Result<Vec<u8>, Deferred> {
-        let (keys, database) = (request.as_args().from(1), self.session.database);
-        let asked: Result<Vec<_>, Step> = self.dispatching(|dispatch| {
-            keys.iter()
-                .map(|key| Ok(dispatch.holder_of(slot_of(key))?.outbound.ask(&Errand::Watch(database, key))))
-                .collect()
-        });
-        let asked = asked.map_err(|step: Step| {
-            if matches!(step, Step::Done) { Deferred::Answered } else { Deferred::unrouted() }
-        })?;
-        for (key, version) in keys.iter().zip(all_answered(asked).await?) {
-            let stamp = read_version(&mut &version[..]).map_err(|_| Deferred::unrouted())?;
-            if self.session.transaction.watch(Watched { database, key: key.into(), stamp }).is_err() {
-                return Ok(b"-ERR Too many watched keys\r\n".into());
+        /// Keys whose versions are asked for together. An open question takes far more memory than its key, and has a timeout.
+        const AT_ONCE: usize = 4096;
+        let database = self.session.database;
+        let limit = self.server.context.config.live().client_query_buffer_limit;
+        let args = request.as_args();
+        for first in (1..args.len()).step_by(AT_ONCE) {
+            let keys = Vec::from_iter(args.from(first).iter().take(AT_ONCE));
+            let asked: Result<Vec<_>, Step> = self.dispatching(|dispatch| {
+                keys.iter()
+                    .map(|key| {
+                        Ok(dispatch.holder_of(slot_of(key))?.outbound.ask(&Errand::Watch(database, key)))
+                    })
+                    .collect()
+            });
+            let asked = asked.map_err(|step: Step| {
+                if matches!(step, Step::Done) { Deferred::Answered } else { Deferred::unrouted() }
+            })?;
+            for (key, version) in keys.into_iter().zip(all_answered(asked).await?) {
+                let stamp = read_version(&mut &version[..]).map_err(|_| Deferred::unrouted())?;
+                let watched = Watched { database, key: key.into(), stamp };
+                if let Err(error) = self.session.transaction.watch(watched, limit) {
+                    return Ok(format!("-{}\r\n", error.0).into_bytes());
+                }
             }
         }
         Ok(b"+OK\r\n".into())

@@ -4,20 +4,25 @@
 //! the log; a watched key is a precondition inside the unit, checked where it is applied. It doesn't know slots.
 
 use std::collections::BTreeMap;
+use std::hash::BuildHasher;
 
+use hashbrown::HashTable;
+use slotcast_base::quota::Quota;
 use slotcast_command::error::CommandError;
 use slotcast_keyspace::absence::Absence;
 use slotcast_keyspace::memory::slot::KeyVersion;
 use slotcast_wire::args::{Args, OwnedArgs};
 
-/// Requests a transaction may hold; one more is refused and the transaction aborts.
-pub const MAX_QUEUED: usize = 1 << 16;
-/// Bytes they may hold together, likewise.
-pub const MAX_QUEUED_BYTES: usize = 256 << 20;
-/// Keys a session may watch; WATCH refuses more.
-pub const MAX_WATCHED: usize = 1 << 14;
-/// Bytes they may hold together, likewise.
-pub const MAX_WATCHED_BYTES: usize = 64 << 20;
+/// For queued requests; one beyond it is refused, and the transaction aborts.
+const QUEUED: Quota =
+    Quota { overhead: size_of::<OwnedArgs>(), granted_items: 1 << 16, granted_bytes: 256 << 20 };
+/// For watched keys; WATCH refuses one beyond it. The overhead is a key's entries in the index and the tables of absent keys.
+const WATCHED: Quota = Quota { overhead: 144, granted_items: 1 << 14, granted_bytes: 64 << 20 };
+
+const TOO_LARGE: CommandError =
+    CommandError::text("ERR Transaction is too large: its commands exceed client-query-buffer-limit");
+const TOO_MANY_WATCHED: CommandError =
+    CommandError::text("ERR Too many watched keys: they exceed client-query-buffer-limit");
 
 /// A key whose state must stay as it is.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,6 +45,27 @@ pub struct Transaction {
     watched: Vec<Watched>,
     absences: Vec<(usize, Absence)>,
     watched_bytes: usize,
+    index: Option<Box<WatchIndex>>,
+}
+
+/// Finds a key among the watched ones without comparing it with each.
+#[derive(Default)]
+struct WatchIndex {
+    places: HashTable<usize>,
+    hasher: foldhash::fast::RandomState,
+}
+
+impl WatchIndex {
+    /// Whether `all` has the key of `wanted`. Between calls, `all` may only grow at its end.
+    fn contains(&mut self, all: &[Watched], wanted: &Watched) -> bool {
+        let hash = |watched: &Watched| self.hasher.hash_one((watched.database, &watched.key));
+        for (place, watched) in all.iter().enumerate().skip(self.places.len()) {
+            self.places.insert_unique(hash(watched), place, |place| hash(&all[*place]));
+        }
+        let is_same =
+            |place: &usize| all[*place].database == wanted.database && all[*place].key == wanted.key;
+        self.places.find(hash(wanted), is_same).is_some()
+    }
 }
 
 /// What EXEC executes.
@@ -65,10 +91,6 @@ pub enum Exec {
     Queued(Queued),
 }
 
-/// More than a limit of this module.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct TooLarge;
-
 impl Transaction {
     /// Between MULTI and EXEC?
     pub fn is_open(&self) -> bool {
@@ -80,16 +102,16 @@ impl Transaction {
         !std::mem::replace(&mut self.open, true)
     }
 
-    /// Queues a request; drops it if the transaction is to be refused anyway.
-    pub fn queue(&mut self, args: Args<'_>) -> Result<(), TooLarge> {
+    /// Queues a request; drops it if the transaction is to be refused anyway. `limit` is `client-query-buffer-limit`.
+    pub fn queue(&mut self, args: Args<'_>, limit: u64) -> Result<(), CommandError> {
         if self.aborted {
             return Ok(());
         }
         let owned = OwnedArgs::from(args);
         self.bytes += owned.heap_bytes();
-        if self.queued.len() >= MAX_QUEUED || self.bytes > MAX_QUEUED_BYTES {
+        if !QUEUED.admits(self.queued.len() + 1, self.bytes, limit) {
             self.abort();
-            return Err(TooLarge);
+            return Err(TOO_LARGE);
         }
         self.queued.push(owned);
         Ok(())
@@ -114,7 +136,8 @@ impl Transaction {
 
     /// Memory it takes.
     pub fn bytes(&self) -> usize {
-        self.bytes + self.queued.capacity() * size_of::<OwnedArgs>() + self.watched_bytes
+        let overhead = self.watched.len().saturating_sub(WATCHED.granted_items) * WATCHED.overhead;
+        self.bytes + self.queued.capacity() * size_of::<OwnedArgs>() + self.watched_bytes + overhead
     }
 
     /// EXEC: ends the transaction, watching included.
@@ -136,7 +159,8 @@ impl Transaction {
     pub fn restore(&mut self, Queued { requests: queued, watched, absences, .. }: Queued) {
         let bytes = queued.iter().map(OwnedArgs::heap_bytes).sum();
         let watched_bytes = watched.iter().map(|watched| watched.key.len() + size_of::<Watched>()).sum();
-        *self = Self { open: true, aborted: false, queued, bytes, watched, absences, watched_bytes };
+        *self =
+            Self { open: true, aborted: false, queued, bytes, watched, absences, watched_bytes, index: None };
     }
 
     /// DISCARD: ends the transaction, watching included; false if there is none.
@@ -153,15 +177,14 @@ impl Transaction {
         &self.watched
     }
 
-    /// Watches a key; the first stamp of a key holds.
-    pub fn watch(&mut self, watched: Watched) -> Result<(), TooLarge> {
-        let is_same = |other: &Watched| (other.database, &other.key) == (watched.database, &watched.key);
-        if self.watched.iter().any(is_same) {
+    /// Watches a key; the first stamp of a key holds. `limit` is `client-query-buffer-limit`.
+    pub fn watch(&mut self, watched: Watched, limit: u64) -> Result<(), CommandError> {
+        if !self.watched.is_empty() && self.index.get_or_insert_default().contains(&self.watched, &watched) {
             return Ok(());
         }
         let bytes = self.watched_bytes + watched.key.len() + size_of::<Watched>();
-        if self.watched.len() >= MAX_WATCHED || bytes > MAX_WATCHED_BYTES {
-            return Err(TooLarge);
+        if !WATCHED.admits(self.watched.len() + 1, bytes, limit) {
+            return Err(TOO_MANY_WATCHED);
         }
         self.watched_bytes = bytes;
         self.watched.push(watched);
@@ -169,9 +192,14 @@ impl Transaction {
     }
 
     /// The same for a key that may be absent at this node's replica.
-    pub fn watch_here(&mut self, watched: Watched, absence: Option<Absence>) -> Result<(), TooLarge> {
+    pub fn watch_here(
+        &mut self,
+        watched: Watched,
+        absence: Option<Absence>,
+        limit: u64,
+    ) -> Result<(), CommandError> {
         let place = self.watched.len();
-        self.watch(watched)?;
+        self.watch(watched, limit)?;
         self.absences.extend(absence.filter(|_| self.watched.len() > place).map(|absence| (place, absence)));
         Ok(())
     }
@@ -180,6 +208,7 @@ impl Transaction {
     pub fn unwatch(&mut self) {
         (self.watched, self.absences) = Default::default();
         self.watched_bytes = 0;
+        self.index = None;
     }
 }
 
@@ -198,10 +227,10 @@ mod tests {
     #[test]
     fn exec_takes_the_requests_and_what_was_watched() {
         let mut transaction = Transaction::default();
-        transaction.watch(watched(b"a", KeyVersion::Present(1))).unwrap();
-        transaction.watch(watched(b"a", KeyVersion::Present(2))).unwrap();
+        transaction.watch(watched(b"a", KeyVersion::Present(1)), 0).unwrap();
+        transaction.watch(watched(b"a", KeyVersion::Present(2)), 0).unwrap();
         assert_eq!((transaction.begin(), transaction.begin(), transaction.queued()), (true, false, 0));
-        transaction.queue(request(&["set", "a", "1"]).as_args()).unwrap();
+        transaction.queue(request(&["set", "a", "1"]).as_args(), 0).unwrap();
         let Exec::Queued(queued) = transaction.exec() else { panic!("a batch") };
         assert_eq!(queued.requests, [request(&["set", "a", "1"])]);
         assert_eq!(queued.watched, [watched(b"a", KeyVersion::Present(1))], "the first look counts");
@@ -212,7 +241,7 @@ mod tests {
     #[test]
     fn exec_without_multi_keeps_watching() {
         let mut transaction = Transaction::default();
-        transaction.watch(watched(b"a", KeyVersion::Absent(1))).unwrap();
+        transaction.watch(watched(b"a", KeyVersion::Absent(1)), 0).unwrap();
         assert!(matches!(transaction.exec(), Exec::NotOpen));
         assert!(!transaction.discard());
         assert_eq!(transaction.watched().len(), 1);
@@ -225,9 +254,9 @@ mod tests {
     fn an_aborted_transaction_collects_nothing_more_and_is_refused_whole() {
         let mut transaction = Transaction::default();
         transaction.begin();
-        transaction.queue(request(&["set", "a", "1"]).as_args()).unwrap();
+        transaction.queue(request(&["set", "a", "1"]).as_args(), 0).unwrap();
         transaction.abort();
-        transaction.queue(request(&["set", "a", "2"]).as_args()).unwrap();
+        transaction.queue(request(&["set", "a", "2"]).as_args(), 0).unwrap();
         assert_eq!(transaction.queued(), 0);
         assert!(matches!(transaction.exec(), Exec::Aborted));
         assert!(transaction.begin(), "the next begins anew");
@@ -239,16 +268,24 @@ mod tests {
         let mut transaction = Transaction::default();
         transaction.begin();
         let ping = request(&["ping"]);
-        (0..MAX_QUEUED).for_each(|_| transaction.queue(ping.as_args()).unwrap());
-        assert_eq!(transaction.queue(ping.as_args()), Err(TooLarge));
-        assert!(matches!(transaction.exec(), Exec::Aborted));
-        for key in 0..MAX_WATCHED as u32 {
-            transaction.watched.push(watched(&key.to_be_bytes(), KeyVersion::Absent(0)));
+        for _ in 0..QUEUED.granted_items {
+            assert_eq!(transaction.queue(ping.as_args(), 0), Ok(()));
         }
-        assert_eq!(transaction.watch(watched(b"one more", KeyVersion::Absent(0))), Err(TooLarge));
-        assert_eq!(transaction.watch(watched(&[0; 4], KeyVersion::Absent(0))), Ok(()), "watched already");
+        assert_eq!(transaction.queue(ping.as_args(), 1 << 30), Ok(()));
+        assert_eq!(transaction.queue(ping.as_args(), 1 << 20), Err(TOO_LARGE));
+        assert!(matches!(transaction.exec(), Exec::Aborted));
+        let absent = |key: &[u8]| watched(key, KeyVersion::Absent(0));
+        for key in 0..WATCHED.granted_items as u32 {
+            assert_eq!(transaction.watch(absent(&key.to_be_bytes()), 0), Ok(()));
+        }
+        assert_eq!(transaction.watch(absent(b"one more"), 1 << 20), Err(TOO_MANY_WATCHED));
+        assert_eq!(transaction.watch(absent(&[0; 4]), 0), Ok(()), "watched already");
+        assert_eq!(transaction.watch(absent(b"one more"), 1 << 30), Ok(()));
         transaction.unwatch();
-        let half = |byte| watched(&vec![byte; MAX_WATCHED_BYTES / 2], KeyVersion::Absent(0));
-        assert_eq!([transaction.watch(half(0)), transaction.watch(half(1))], [Ok(()), Err(TooLarge)]);
+        let half = |byte| absent(&vec![byte; WATCHED.granted_bytes / 2]);
+        assert_eq!(
+            [transaction.watch(half(0), 0), transaction.watch(half(1), 0)],
+            [Ok(()), Err(TOO_MANY_WATCHED)]
+        );
     }
 }

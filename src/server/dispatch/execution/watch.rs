@@ -1,6 +1,5 @@
 //! WATCH: the versions that a transaction will demand of its keys.
 
-use slotcast_command::error::CommandError;
 use slotcast_keyspace::absence::Absence;
 use slotcast_keyspace::locked::Needs;
 use slotcast_session::Session;
@@ -23,6 +22,7 @@ pub fn watch_keys<'a>(
     locks: &LockProbe,
     args: Args<'_>,
 ) -> Step {
+    let limit = turn.server.context.config.live().client_query_buffer_limit;
     for key in args.from(1).iter() {
         let slot = slot_of(key);
         if turn.is_standalone() && router.is_relayed(turn, client.session, slot) {
@@ -47,8 +47,8 @@ pub fn watch_keys<'a>(
             return Step::Retry(Obstacle::Lease(shard.clone()));
         }
         let watched = Watched { database: client.session.database, key: key.into(), stamp };
-        if client.session.transaction.watch_here(watched, absence).is_err() {
-            return client.error(&CommandError::text("ERR Too many watched keys"));
+        if let Err(error) = client.session.transaction.watch_here(watched, absence, limit) {
+            return client.error(&error);
         }
     }
     client.reply().ok();
