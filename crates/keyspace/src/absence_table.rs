@@ -71,7 +71,7 @@ impl Absences {
     #[inline]
     pub(crate) fn note_write(&self, slot: u16, hash: u64) {
         if self.filter[hash as usize % FILTER].load(Relaxed) > 0 {
-            self.count_writes(slot, |watched| watched == hash);
+            self.count_write((slot, hash));
         }
     }
 
@@ -89,6 +89,13 @@ impl Absences {
             .lock()
             .range_mut((slot, 0)..=(slot, u64::MAX))
             .for_each(|(_, watches)| watches.history.gaps += 1);
+    }
+
+    #[cold]
+    fn count_write(&self, place: Place) {
+        if let Some(watches) = self.keys.lock().get_mut(&place) {
+            watches.history.writes += 1;
+        }
     }
 
     #[cold]

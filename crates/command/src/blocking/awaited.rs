@@ -32,8 +32,8 @@ pub struct Awaited {
 enum What {
     /// Elements of a value of this type.
     Elements(&'static str),
-    /// Entries of each stream behind an id.
-    Entries(Vec<StreamId>),
+    /// Entries of each stream behind an id. Each id comes with its key's place in the request, and they are sorted by key.
+    Entries(Vec<(usize, StreamId)>),
     /// Entries that this group has not read, so many at a time.
     Unread(Box<[u8]>, usize),
 }
@@ -45,7 +45,7 @@ impl Awaited {
             return Ok(None);
         }
         let mut claim = None;
-        let what = match command.group {
+        let mut what = match command.group {
             "list" => What::Elements("list"),
             "sorted-set" => What::Elements("zset"),
             _ => {
@@ -59,7 +59,11 @@ impl Awaited {
                     }
                     // What a consumer has been given already is there at once.
                     Some(_) => return Ok(None),
-                    None => What::Entries(ids().map(|after| id(after, 0)).collect::<Result<_, _>>()?),
+                    None => {
+                        let placed =
+                            ids().enumerate().map(|(place, after)| id(after, 0).map(|id| (place, id)));
+                        What::Entries(placed.collect::<Result<_, _>>()?)
+                    }
                 }
             }
         };
@@ -73,6 +77,9 @@ impl Awaited {
             let only = Command { keys: std::slice::from_ref(spec), ..*command };
             let positions = only.key_positions(args).unwrap_or_default();
             keys.extend(positions.iter().map(|position| Box::from(args.at(*position as usize))));
+        }
+        if let What::Entries(ids) = &mut what {
+            ids.sort_by_key(|(place, _)| keys.get(*place));
         }
         Ok(Some(Self { keys, queue, claim, what }))
     }
@@ -105,10 +112,11 @@ impl Awaited {
         match &self.what {
             What::Elements(type_name) if value.type_name() == *type_name => value.len(),
             What::Elements(_) => 0,
-            What::Entries(after) => {
-                let place = self.keys.iter().position(|other| **other == *key);
-                let after = place.and_then(|place| after.get(place));
-                let has_more = |stream: &Stream| after.is_some_and(|after| has_behind(stream, *after));
+            What::Entries(ids) => {
+                let key_at = |place: usize| self.keys.get(place).map(|key| &**key);
+                let first = ids.partition_point(|(place, _)| key_at(*place) < Some(key));
+                let found = ids.get(first).filter(|(place, _)| key_at(*place) == Some(key));
+                let has_more = |stream: &Stream| found.is_some_and(|(_, after)| has_behind(stream, *after));
                 if value.of::<Stream>().is_some_and(has_more) { usize::MAX } else { 0 }
             }
             What::Unread(group, count) => {
