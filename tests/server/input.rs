@@ -19,7 +19,7 @@ fn protocol_errors_are_answered_as_redis_answers_them_and_close_the_connection()
     let node = Node::start(&[]);
     let cases: [(&[u8], &str); 7] = [
         (b"*x\r\n", "ERR Protocol error: invalid multibulk length"),
-        (b"*1048577\r\n", "ERR Protocol error: invalid multibulk length"),
+        (b"*2147483648\r\n", "ERR Protocol error: invalid multibulk length"),
         (b"*1\r\n:3\r\n", "ERR Protocol error: expected '$', got ':'"),
         (b"*1\r\n$-4\r\n", "ERR Protocol error: invalid bulk length"),
         (

@@ -255,6 +255,10 @@ pub const WAIT_REASONS: u16 = 8;
 
 /// The script cache, its snapshots and migrations (`Piece::Script`) tell loaded scripts from the texts of `EVAL`.
 pub const SCRIPT_ORIGINS: u16 = 8;
+// Version 8: requests
+
+/// A client's request may have more than 1,048,576 arguments. Only the tools ask: nodes of any version apply such a request.
+pub const MANY_ARGUMENTS: u16 = 8;
 
 /// For tests of upgrades: the version that a process is to understand at most, as one of an earlier release would.
 const LIMIT: &str = "SLOTCAST_VERSION";

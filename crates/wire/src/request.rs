@@ -245,6 +245,11 @@ impl RequestParser {
         self.known
     }
 
+    /// Arguments of the unfinished request that have arrived. The parser holds a [`Span`] for each.
+    pub fn arguments(&self) -> usize {
+        self.spans.len()
+    }
+
     /// Takes the request whose first byte is `buf[0]` into `request`. After [`Parsed::Incomplete`], `buf` must begin with the
     /// same bytes again; after anything else, behind what was consumed. Only after [`Parsed::Request`] does `request` hold
     /// one. After an error the parser is of no more use.

@@ -1,11 +1,15 @@
 //! The limits on what one connection may send and hold.
 
 use slotcast_session::shared::holdings::Holdings;
+use slotcast_wire::args::Span;
 use slotcast_wire::request::Limits;
 use tracing::info;
 
 use crate::server::connection::Connection;
 use crate::server::connection::input::Input;
+
+/// Arguments that a request may announce after the login, as in Redis. `proto-max-bulk-len` ends a request long before.
+const MAX_ARGUMENTS: usize = i32::MAX as usize;
 
 impl Connection {
     /// Whether the connection has to close for its waiting requests; the log is told.
@@ -26,7 +30,7 @@ impl Connection {
     pub(super) fn count_memory(&mut self, waiter: usize) {
         let received = self.renaming.as_ref().map(|renaming| &renaming.received);
         let holdings = Holdings {
-            own: size_of::<Self>() + self.socket.bytes(),
+            own: size_of::<Self>() + self.socket.bytes() + self.bytes_of_spans(),
             input: self.received(),
             input_free: self.input.free() + received.map_or(0, Input::free),
             output: self.output.capacity() + self.input.replies_len(),
@@ -44,9 +48,19 @@ impl Connection {
         }
     }
 
+    /// The overhead of an unfinished request's arguments, beyond the number that is granted to any client.
+    fn bytes_of_spans(&self) -> usize {
+        let parser = self.renaming.as_ref().map_or(&self.parser, |renaming| &renaming.parser);
+        parser.arguments().saturating_sub(Limits::DEFAULT.max_args) * size_of::<Span>()
+    }
+
     pub(super) fn limits(&self) -> Limits {
         let live = self.server.context.config.live();
         let limits = Limits { max_bulk: live.proto_max_bulk_len as usize, ..Limits::DEFAULT };
-        if self.session.login.is_authenticated() { limits } else { limits.unauthenticated() }
+        if self.session.login.is_authenticated() {
+            Limits { max_args: MAX_ARGUMENTS, ..limits }
+        } else {
+            limits.unauthenticated()
+        }
     }
 }

@@ -14,7 +14,7 @@ use crate::server::rewriting::rewritten;
 pub struct Renaming {
     /// As the client has sent it. Bounded like the input.
     pub received: Input,
-    parser: RequestParser,
+    pub parser: RequestParser,
     /// It has to be looked at without further bytes arriving: it was read ahead, or it begins with bytes that were no request
     /// while others were before them. Those may have changed the limits (AUTH).
     pub is_due: bool,

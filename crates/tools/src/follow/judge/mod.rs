@@ -58,7 +58,7 @@ impl Judge {
                 count(Kind::Length, need);
             }
         }
-        if args.len() > Limits::DEFAULT.max_args {
+        if args.len() > Limits::DEFAULT.max_args && !self.rules.takes_many_arguments {
             count(Kind::Arguments, 0);
         }
         if self.is_in_transaction {

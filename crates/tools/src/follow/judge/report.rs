@@ -83,6 +83,7 @@ fn describe(kind: Option<Kind>, refused: &Refused, rules: Rules) -> Option<Strin
     let (what, remedy) = match kind {
         Some(Kind::Slots | Kind::Transaction | Kind::Database) if rules.takes_any_keys() => return None,
         Some(Kind::Unsplit) if rules.has_standalone_port => return None,
+        Some(Kind::Arguments) if rules.takes_many_arguments => return None,
         Some(Kind::Length) if refused.need <= rules.max_bulk as u64 => return None,
         Some(Kind::Unsplit) => {
             ("commands such as MSET and DEL over several slots, with CROSSSLOT", ADD_PORT.into())
@@ -101,7 +102,7 @@ fn describe(kind: Option<Kind>, refused: &Refused, rules: Rules) -> Option<Strin
         ),
         Some(Kind::Arguments) => (
             "requests with too many arguments",
-            format!("Have the application send at most {} in one", Limits::DEFAULT.max_args),
+            format!("Upgrade it, or have the application send at most {} in one", Limits::DEFAULT.max_args),
         ),
         Some(Kind::Command) => ("commands that it lacks", "Take them out of the application".into()),
         None => ("some writes", "Run the release of slotcast that has followed them to learn why".into()),

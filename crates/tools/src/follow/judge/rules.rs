@@ -1,7 +1,10 @@
 //! The target's settings that decide what a client may send, and the reasons for which it refuses.
 
+use slotcast_base::version;
 use slotcast_keyspace::refusals::{Refusals, TOO_LONG};
 
+use crate::client::dialect;
+use crate::client::failure::Failure;
 use crate::follow::target::{ImportError, Importer};
 
 /// A target, as a client finds it at the port that allows the most.
@@ -9,6 +12,8 @@ use crate::follow::target::{ImportError, Importer};
 pub struct Rules {
     /// `proto-max-bulk-len`.
     pub max_bulk: usize,
+    /// Whether only `max_bulk` limits the arguments of a request.
+    pub takes_many_arguments: bool,
     /// Otherwise it is a single node.
     pub is_cluster: bool,
     /// Whether it has several shards.
@@ -23,8 +28,13 @@ impl Rules {
         let settings = target.settings(&["proto-max-bulk-len", "cluster-enabled", "*standalone-port"])?;
         let is_on = |name| settings.get(name).is_some_and(|value| value != "0" && value != "no");
         let is_divided = target.shards().count() > 1;
+        let release = match target.command(&["INFO", "server"]) {
+            Err(Failure::Lasting(_)) => None,
+            server => dialect::version(&server?, "slotcast_version"),
+        };
         Ok(settings.get("proto-max-bulk-len").and_then(|bytes| bytes.parse().ok()).map(|max_bulk| Self {
             max_bulk,
+            takes_many_arguments: release >= Some((0, version::MANY_ARGUMENTS.into())),
             is_cluster: is_divided || is_on("cluster-enabled"),
             is_divided,
             has_standalone_port: is_on("standalone-port") || is_on("tls-standalone-port"),
@@ -50,7 +60,7 @@ pub enum Kind {
     Database,
     /// A request, a transaction or a string exceeds `proto-max-bulk-len`.
     Length,
-    /// A request has too many arguments.
+    /// A request has too many arguments for a target of an earlier version.
     Arguments,
     /// slotcast lacks the command.
     Command,

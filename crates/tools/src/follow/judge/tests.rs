@@ -5,8 +5,19 @@ use slotcast_wire::request::{Request, RequestParser};
 
 use super::*;
 
+const RULES: Rules = Rules {
+    max_bulk: 1 << 20,
+    takes_many_arguments: true,
+    is_cluster: true,
+    is_divided: true,
+    has_standalone_port: true,
+};
+
 fn count(is_source_cluster: bool, stream: &str) -> u64 {
-    let rules = Rules { max_bulk: 1 << 20, is_cluster: true, is_divided: true, has_standalone_port: true };
+    count_by(RULES, is_source_cluster, stream)
+}
+
+fn count_by(rules: Rules, is_source_cluster: bool, stream: &str) -> u64 {
     let shards = Shards::new(vec![vec![0..=9999], vec![10000..=16383]]).unwrap();
     let mut judge = Judge::new(rules, &shards, is_source_cluster);
     let mut found = Refusals::default();
@@ -48,4 +59,12 @@ fn the_needed_limit_is_the_lowest_that_the_parser_accepts() {
         let need = needed_max_bulk(request.as_args(), request.encoded().len());
         assert!(is_parsed(need) && !is_parsed(need - 1));
     }
+}
+
+#[test]
+fn a_million_arguments_count_only_against_an_earlier_version() {
+    let rules = Rules { max_bulk: 64 << 20, ..RULES };
+    let request = format!("RPUSH list{}", " x".repeat(1 << 20));
+    assert_eq!(count_by(rules, false, &request), 0);
+    assert_eq!(count_by(Rules { takes_many_arguments: false, ..rules }, false, &request), 1);
 }
