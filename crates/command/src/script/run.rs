@@ -52,8 +52,11 @@ const STRAYED: CommandError = CommandError::text(
     "ERR Script was ended: it ran for long, and did not make the same calls when it began again on a thread of its own",
 );
 
-/// Bytes of the messages that wait for a script's end; beyond it PUBLISH fails.
-const MAX_MESSAGES: usize = 256 << 20;
+const TOO_MANY_MESSAGES: CommandError =
+    CommandError::text("ERR A script can publish at most 256 MiB, or proto-max-bulk-len if that is more");
+
+/// The lowest [`Caller::script_limit`].
+const MIN_SCRIPT_LIMIT: usize = 256 << 20;
 
 /// By so much a script's time must be over for it to stop between two calls. A thread that only had to wait for a processor should not
 /// make a short script begin again.
@@ -62,8 +65,8 @@ const BETWEEN_CALLS: Duration = Duration::from_millis(50);
 /// Bytes that a draft adds between two looks whether others have taken its room.
 const ROOM_STEP: i64 = 1 << 20;
 
-/// Keys that are noted as read; a stage remembers all of them for a tracking client as they are read.
-const MAX_READ: usize = 100_000;
+/// Memory that a key in [`Progress::read`] takes besides its bytes, roughly.
+const READ_OVERHEAD: usize = 40;
 
 /// Why requests have not come to their end.
 #[derive(Debug, PartialEq, Eq)]
@@ -150,6 +153,10 @@ pub trait Caller: Statistics {
     fn longest_string(&self) -> usize {
         MAX_STRING
     }
+    /// Bytes that a script may collect until its end, of each kind: writes for a log, messages, and keys read for a tracking client.
+    fn script_limit(&self) -> usize {
+        self.longest_string().max(MIN_SCRIPT_LIMIT)
+    }
     /// Bytes of all keys on the node.
     fn used_bytes(&self) -> i64 {
         0
@@ -216,6 +223,8 @@ pub struct Progress {
     /// For a tracking client: the keys that were read. A write that is its own may have it forgotten without a word (NOLOOP), so they
     /// are remembered once more behind the writes.
     pub read: Option<BTreeSet<Box<[u8]>>>,
+    /// Memory that `read` takes. No key is added beyond [`Caller::script_limit`].
+    read_bytes: usize,
     /// Whether any of them has written.
     pub has_written: bool,
     /// Their entries for a single node's journal, on the way to another thread.
@@ -247,12 +256,18 @@ impl Progress {
         Self { can_go_on: in_place, read: is_tracked.then(BTreeSet::new), ..Self::default() }
     }
 
-    fn note(&mut self, command: &Command, args: Args<'_>) {
+    fn note(&mut self, command: &Command, args: Args<'_>, caller: &dyn Caller) {
         self.has_written |= command.may_change(args);
-        if let Some(read) = self.read.as_mut().filter(|read| !command.is_write() && read.len() < MAX_READ) {
-            read.extend(
-                command.key_positions(args).unwrap_or_default().iter().map(|at| args.at(*at as usize).into()),
-            );
+        if let Some(read) = &mut self.read
+            && !command.is_write()
+            && self.read_bytes < caller.script_limit()
+        {
+            for at in command.key_positions(args).unwrap_or_default() {
+                let key = args.at(at as usize);
+                if read.insert(key.into()) {
+                    self.read_bytes += key.len() + READ_OVERHEAD;
+                }
+            }
         }
     }
 
@@ -384,7 +399,7 @@ impl Running<'_, '_> {
         if !command.may_change(args) {
             self.progress.tally.look_up(lookups);
         }
-        self.progress.note(command, args);
+        self.progress.note(command, args, self.setting.caller);
         Ok(())
     }
 
@@ -663,8 +678,8 @@ impl Running<'_, '_> {
                 reply.ok();
             }
             "publish" | "spublish" if script.only_reads => return Err(ONLY_READS.into()),
-            "publish" | "spublish" if self.progress.message_bytes > MAX_MESSAGES => {
-                return Err(CommandError::text("ERR A script can publish at most 256 MiB").into());
+            "publish" | "spublish" if self.progress.message_bytes > caller.script_limit() => {
+                return Err(TOO_MANY_MESSAGES.into());
             }
             "publish" | "spublish" => {
                 caller.answer(args, reply)?;

@@ -41,10 +41,9 @@ use crate::script::job::{Answer, Job};
 use crate::script::running::Running;
 use crate::unit::Resolved;
 
-/// Bytes of a script's writes and of what they add, together; beyond it the script is ended.
-const MAX_WRITTEN: usize = 256 << 20;
 const TOO_MUCH: CommandError = CommandError::text(
-    "ERR Script was ended: in a cluster its writes can take at most 256 MiB. None of them counts",
+    "ERR Script was ended: in a cluster its writes can take at most 256 MiB, or proto-max-bulk-len if that is more. \
+     None of them counts",
 );
 
 const SPANS_SHARDS: CommandError =
@@ -376,7 +375,7 @@ impl Everywhere<'_> {
         }
         self.aside.claim.set(self.bytes());
         let written = |draft: &Draft| draft.bytes() + draft.growth().max(0) as usize;
-        match self.drafts.values().map(written).sum::<usize>() > MAX_WRITTEN {
+        match self.drafts.values().map(written).sum::<usize>() > self.aside.job.caller.script_limit() {
             true => Err(Halt::Failed(TOO_MUCH)),
             false => Ok(()),
         }
