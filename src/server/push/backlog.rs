@@ -5,8 +5,10 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use tokio::sync::mpsc;
 
-/// Messages that may wait; one more is refused.
-pub const MAX_WAITING: usize = 1 << 16;
+/// Memory that a waiting message takes besides its bytes, roughly: its place in the queue, and its receipt.
+const OVERHEAD: usize = 256;
+/// Messages that may wait, in 256 MiB of overhead; one more is refused. A transaction queues all of its messages at once.
+pub const MAX_WAITING: usize = (256 << 20) / OVERHEAD;
 /// Bytes of them, likewise; a longer message passes if it is alone.
 pub const MAX_BYTES: usize = 64 << 20;
 
