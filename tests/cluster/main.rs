@@ -4,6 +4,7 @@ mod alerts;
 mod bad_disks;
 mod blocking;
 mod commands;
+mod count_cases;
 mod disk_budget;
 mod disks;
 mod document_filter_cases;

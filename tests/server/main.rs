@@ -10,6 +10,9 @@ mod blocking;
 mod collection_memory;
 mod configuration;
 mod console;
+#[path = "../cluster/count_cases.rs"]
+mod count_cases;
+mod counts;
 mod databases;
 #[path = "../cluster/document_filter_cases.rs"]
 mod document_filter_cases;

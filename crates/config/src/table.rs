@@ -267,7 +267,8 @@ pub static DIRECTIVES: &[Directive] = &[
         "The longest request or transaction (but for 1mb of keys and options), and so the longest value; a longer one is \
          refused. Every copy holds a value two or three times while it is written."),
     live("client-query-buffer-limit", Agreed, "1gb", Field::Bytes(|s| &mut s.client_query_buffer_limit, MIB, i64::MAX as u64),
-        "Bytes a client may have sent of requests that are not yet complete; one that sends more is closed."),
+        "Bytes a client may have sent of requests that are not yet complete; one that sends more is closed. It also limits \
+         a client's queued commands, watched keys, subscriptions and tracking prefixes, each kind by itself."),
     live("client-output-buffer-limit", Agreed, "normal 1gb 256mb 60 replica 256mb 64mb 60 pubsub 32mb 8mb 60",
         Field::OutputLimits(|s| &mut s.client_output_buffer_limit),
         "Limits the replies and pushes that wait for a client. The client is closed above the hard limit, or after that many \

@@ -1,5 +1,6 @@
 //! One shard on four nodes, so that one of them has no replica: long replies, and blocked requests on every way in.
 
+mod counts;
 mod crowds;
 mod large;
 mod queries;
