@@ -183,8 +183,9 @@ impl Connection {
     }
 
     async fn watch_afar(&mut self, request: &OwnedArgs) -> Result<Vec<u8>, Deferred> {
-        /// Keys whose versions are asked for together. An open question takes far more memory than its key, and has a timeout.
-        const AT_ONCE: usize = 4096;
+        /// Keys whose versions are asked for together. An open question takes far more memory than its key, and the
+        /// answers are read in a task that heartbeats wait for.
+        const AT_ONCE: usize = 512;
         let database = self.session.database;
         let limit = self.server.context.config.live().client_query_buffer_limit;
         let args = request.as_args();
