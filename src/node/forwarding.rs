@@ -121,11 +121,12 @@ async fn carry(server: &Arc<Server>, bus: &Bus, shard: GroupId, outbound: Arc<Ou
         tokio::select! {
             biased;
             () = poll_fn(|task| alarm.poll(look, task)), if outbound.is_busy() => {
-                look = Instant::now() + LOOK;
                 if leader.is_none() {
                     outbound.begin_again();
                 }
                 outbound.look(Instant::now(), server.context.config.live().cluster_park_timeout, &**server);
+                // From its end, or a look at very many errands would be due again at once and never yield.
+                look = Instant::now() + LOOK;
             }
             Some((numbers, answer)) = calls.next() => {
                 if answer == Err(Unanswered::OldCount) {

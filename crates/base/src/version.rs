@@ -251,10 +251,12 @@ pub const PEER_OPINIONS: u16 = 7;
 
 /// A leader tells why a write waits (`Outcome::NoRoom`, `Outcome::Queued`).
 pub const WAIT_REASONS: u16 = 8;
+
 // Version 8: shards and their logs
 
 /// The script cache, its snapshots and migrations (`Piece::Script`) tell loaded scripts from the texts of `EVAL`.
 pub const SCRIPT_ORIGINS: u16 = 8;
+
 // Version 8: requests
 
 /// A client's request may have more than 1,048,576 arguments. Only the tools ask: nodes of any version apply such a request.

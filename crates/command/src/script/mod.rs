@@ -3,6 +3,7 @@
 //! The functions in the rows are those for entries that hold the script itself (`logged`). The texts that EVALSHA knows are part of a
 //! shard's state.
 
+pub mod caller;
 pub mod function;
 mod heard;
 mod in_locks;

@@ -4,7 +4,6 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
@@ -12,7 +11,6 @@ use slotcast_base::time::Millis;
 use slotcast_keyspace::journal::unit::Unit;
 use slotcast_keyspace::locked::{Locked, Lookups, Needs};
 use slotcast_lua::script::{self, Call, Ended, Patience, Stop};
-use slotcast_lua::sources::Sha;
 use slotcast_wire::args::{Args, OwnedArgs};
 use slotcast_wire::number::parse_i64;
 use slotcast_wire::reply::{Proto, Reply};
@@ -26,10 +24,11 @@ use crate::execute::refusal;
 use crate::keys::databases::{database, named};
 use crate::needs::needs;
 use crate::reply_limit::{MAX_REPLY, share_limit};
+use crate::script::caller::Caller;
 use crate::script::heard::{Heard, Strayed};
 use crate::script::readings::Readings;
 use crate::script::source::{Script, Texts, is_function};
-use crate::script::tally::{Statistics, Tally};
+use crate::script::tally::Tally;
 use crate::spec::{Command, Flags, Run};
 
 /// What a script is told that calls no command, ...
@@ -54,9 +53,6 @@ const STRAYED: CommandError = CommandError::text(
 
 const TOO_MANY_MESSAGES: CommandError =
     CommandError::text("ERR A script can publish at most 256 MiB, or proto-max-bulk-len if that is more");
-
-/// The lowest [`Caller::script_limit`].
-const MIN_SCRIPT_LIMIT: usize = 256 << 20;
 
 /// By so much a script's time must be over for it to stop between two calls. A thread that only had to wait for a processor should not
 /// make a short script begin again.
@@ -125,64 +121,6 @@ pub trait Stage: Texts {
     fn holds_locks(&self) -> bool {
         false
     }
-}
-
-/// The user who has sent a script, and the node.
-pub trait Caller: Statistics {
-    /// The row of what a script calls and its whole name, if the user may call it.
-    fn admit(&self, args: Args<'_>, database: u32) -> Result<(&'static Command, &'static str), CommandError>;
-    /// The call as a log is to hold it, if its meaning depends on the node's configuration (`rename-command`, `stream-idmp-*`).
-    fn rewritten(&self, _: Args<'_>) -> Option<OwnedArgs> {
-        None
-    }
-    /// The node's time in microseconds, which never jumps.
-    fn now_micros(&self) -> u64;
-    /// `busy-reply-threshold`.
-    fn busy_threshold(&self) -> Duration;
-    /// How many databases the node has.
-    fn databases(&self) -> u32;
-    /// `redis.acl_check_cmd`.
-    fn is_permitted(&self, args: Args<'_>) -> Result<bool, CommandError>;
-    /// Answers a command that is not about keys. PUBLISH is only told how many would receive it.
-    fn answer(&self, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome;
-    /// Whether `stop-writes-on-bgsave-error` is in force.
-    fn refuses_writes(&self) -> bool {
-        false
-    }
-    /// `proto-max-bulk-len`.
-    fn longest_string(&self) -> usize {
-        MAX_STRING
-    }
-    /// Bytes that a script may collect until its end, of each kind: writes for a log, messages, and keys read for a tracking client.
-    fn script_limit(&self) -> usize {
-        self.longest_string().max(MIN_SCRIPT_LIMIT)
-    }
-    /// Bytes of all keys on the node.
-    fn used_bytes(&self) -> i64 {
-        0
-    }
-    /// Whether a slot's shard has room for so much, or can evict enough for it.
-    fn can_allocate(&self, _slot: u16, _: Allocation) -> bool {
-        true
-    }
-    /// Adds to a refusal that is due to the number of shards what the caller's user can do about it.
-    fn with_remedy(&self, error: CommandError) -> CommandError {
-        error
-    }
-    /// The user's name.
-    fn user(&self) -> &[u8] {
-        b"default"
-    }
-    /// Sends the message of a PUBLISH or SPUBLISH. Its script is the `nth` data request of a transaction, or else 0.
-    fn publish(&self, nth: usize, args: Args<'_>);
-    /// The caller's transaction counts, and its scripts have published.
-    fn note_commit(&self) {}
-    /// Bytes of the messages that wait for that commit.
-    fn postponed_bytes(&self) -> usize {
-        0
-    }
-    /// A text that another shard of this node knows.
-    fn recall(&self, sha: &[u8]) -> Option<(Sha, Arc<[u8]>)>;
 }
 
 /// How scripts stand to `maxmemory`.

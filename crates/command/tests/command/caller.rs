@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use slotcast_command::error::{CommandError, Outcome};
-use slotcast_command::script::run::{Caller, NOT_ALLOWED, UNKNOWN, WRONG_NUMBER};
+use slotcast_command::script::caller::Caller;
+use slotcast_command::script::run::{NOT_ALLOWED, UNKNOWN, WRONG_NUMBER};
 use slotcast_command::script::tally::Statistics;
 use slotcast_command::spec::{Command, Flags};
 use slotcast_command::table::find;

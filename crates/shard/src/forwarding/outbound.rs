@@ -13,7 +13,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use slotcast_base::id::GroupId;
 use slotcast_base::version;
-use slotcast_command::script::run::Caller;
+use slotcast_command::script::caller::Caller;
 use slotcast_command::script::tally::Tally;
 use slotcast_wire::request::{Limits, Parsed, Request, RequestParser};
 use tokio::sync::{Notify, oneshot};

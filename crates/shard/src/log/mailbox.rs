@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use slotcast_command::script::run::Caller;
+use slotcast_command::script::caller::Caller;
 use tokio::sync::oneshot;
 
 use crate::asker::PieceReply;

@@ -6,7 +6,8 @@
 use std::sync::Arc;
 
 use slotcast_command::error::CommandError;
-use slotcast_command::script::run::{Among, Caller, Halt, Look, Progress, Setting, Stage, perform};
+use slotcast_command::script::caller::Caller;
+use slotcast_command::script::run::{Among, Halt, Look, Progress, Setting, Stage, perform};
 use slotcast_command::script::source::Texts;
 use slotcast_command::script::tally::Tally;
 use slotcast_keyspace::journal::unit::suspend;

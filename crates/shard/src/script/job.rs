@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use slotcast_command::script::run::{Caller, Halt, Memory, Progress, Setting, Stage, perform};
+use slotcast_command::script::caller::Caller;
+use slotcast_command::script::run::{Halt, Memory, Progress, Setting, Stage, perform};
 use slotcast_command::script::tally::Tally;
 use slotcast_command::spec::Command;
 use slotcast_keyspace::memory::slot::KeyVersion;

@@ -5,7 +5,7 @@
 //! [a cache of its own](crate::server::Server::replica_scripts).
 
 use slotcast_command::execute::answer_nowhere;
-use slotcast_command::script::run::Caller;
+use slotcast_command::script::caller::Caller;
 use slotcast_lua::sources::Origin;
 use slotcast_session::entry::Entry;
 use slotcast_wire::args::Args;
