@@ -34,6 +34,10 @@ pub enum Form {
 
 /// From so many broadcast keys on they are found by their hashes.
 const MANY_KEYS: usize = 16;
+/// So many prefixes are searched one by one, which needs no allocation.
+const FEW_PREFIXES: usize = 16;
+/// What a further prefix costs besides two copies of its bytes.
+const PREFIX: usize = 128;
 
 /// Keys one behind the other, each behind its length: one allocation, however many they are.
 #[derive(Default)]
@@ -76,6 +80,8 @@ pub struct Backlog {
     alone: Keys,
     /// By prefix.
     together: Vec<(SmallVec<[u8; 31]>, Keys)>,
+    /// The positions there of all prefixes but the first few.
+    further_prefixes: foldhash::HashMap<Box<[u8]>, usize>,
     /// How many keys are there.
     count: usize,
     /// Positions in `together` and places in the keys there, by key. Empty while they are few.
@@ -94,12 +100,19 @@ impl Backlog {
 
     /// A key with a prefix that it wants to hear of has changed.
     pub fn broadcast(&mut self, prefix: &[u8], key: &[u8]) {
-        let group = self.together.iter().position(|(known, _)| **known == *prefix);
-        let group = group.unwrap_or(self.together.len());
+        let group = self.together.iter().take(FEW_PREFIXES).position(|(known, _)| **known == *prefix);
+        let group =
+            group.or_else(|| self.further_prefixes.get(prefix).copied()).unwrap_or(self.together.len());
         if self.is_seen(group, key) || !self.has_room(key.len() + TOGETHER) {
             return;
         }
         if group == self.together.len() {
+            if group >= FEW_PREFIXES {
+                if !self.has_room(2 * prefix.len() + PREFIX) {
+                    return;
+                }
+                self.further_prefixes.insert(prefix.into(), group);
+            }
             self.together.push((SmallVec::from_slice(prefix), Keys::default()));
         }
         let place = self.together[group].1.push(key);
@@ -268,5 +281,22 @@ mod tests {
             backlog.write(form, &mut out);
             assert!(out.len() <= counted + 100 && out.len() > 500_000, "{} {counted}", out.len());
         }
+    }
+
+    #[test]
+    fn each_of_many_prefixes_has_one_push() {
+        let mut backlog = Backlog::default();
+        let mut expected = Vec::new();
+        for suffix in ["a", "b", "a"] {
+            for n in 0..3 * FEW_PREFIXES {
+                backlog.broadcast(format!("{n}:").as_bytes(), format!("{n}:{suffix}").as_bytes());
+            }
+        }
+        for n in 0..3 * FEW_PREFIXES {
+            push::invalidate_keys(&mut expected, &[format!("{n}:a").as_bytes(), format!("{n}:b").as_bytes()]);
+        }
+        let mut out = Vec::new();
+        backlog.write(Form::Push, &mut out);
+        assert_eq!(out, expected);
     }
 }

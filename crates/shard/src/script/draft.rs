@@ -50,6 +50,9 @@ pub struct Draft {
     /// Texts that the shard is to know, and how many of them are in units already.
     texts: Vec<(Sha, Arc<[u8]>)>,
     logged_texts: usize,
+    /// The position of each of those texts, and the bytes of the ones that are in no unit yet.
+    text_positions: BTreeMap<Sha, usize>,
+    unlogged_text_bytes: usize,
     /// Whether scripts and functions are changed too, and so are the overlay's.
     has_own_texts: bool,
     /// See [`Condition::import_switches`].
@@ -72,6 +75,8 @@ impl Draft {
             count: 0,
             texts,
             logged_texts: 0,
+            text_positions: BTreeMap::new(),
+            unlogged_text_bytes: 0,
             has_own_texts: false,
         }
     }
@@ -123,8 +128,7 @@ impl Draft {
 
     /// Bytes that its next unit takes, about.
     pub fn bytes(&self) -> usize {
-        self.requests.len()
-            + self.texts[self.logged_texts..].iter().map(|(_, text)| text.len()).sum::<usize>()
+        self.requests.len() + self.unlogged_text_bytes
     }
 
     /// Bytes by which the shard will grow.
@@ -387,15 +391,21 @@ impl Draft {
         if self.has_own_texts || known.as_ref().is_some_and(|(sha, _)| !self.texts().scripts.is_aging(sha)) {
             return known;
         }
-        let lent = || self.texts.iter().find(|(lent, _)| lent.as_bytes().eq_ignore_ascii_case(sha)).cloned();
+        let lent = || {
+            let digits = str::from_utf8(sha).ok()?.to_ascii_lowercase();
+            self.texts.get(*self.text_positions.get(digits.as_str())?).cloned()
+        };
         let (sha, text) = known.or_else(lent).or_else(elsewhere)?;
         self.lend(&sha, || text.clone());
         Some((sha, text))
     }
 
     fn lend(&mut self, sha: &Sha, text: impl FnOnce() -> Arc<[u8]>) {
-        if self.texts.iter().all(|(lent, _)| lent != sha) {
-            self.texts.push((sha.clone(), text()));
+        if !self.text_positions.contains_key(sha) {
+            let text = text();
+            self.unlogged_text_bytes += text.len();
+            self.text_positions.insert(sha.clone(), self.texts.len());
+            self.texts.push((sha.clone(), text));
         }
     }
 
@@ -431,6 +441,7 @@ impl Draft {
         let Head { time, seed, .. } = self.head;
         put_effects(&Effects { now: time.millis(), seed, texts, requests: &self.requests }, out);
         self.requests.clear();
+        self.unlogged_text_bytes = 0;
         self.logged = Selection::default();
         (self.count, self.logged_texts, self.head.seed) = (0, self.texts.len(), self.shard.stamp.seed());
         true
