@@ -36,19 +36,26 @@ fn the_lowest_setting_grants_the_minimum_and_the_named_directive_grants_more() {
     let mut operator = node.connect();
     let mut set =
         |limit| assert_eq!(operator.ask(&format!("CONFIG SET client-query-buffer-limit {limit}")), "OK");
-    let channels = (0..64).flat_map(|part| request("SUBSCRIBE", &format!("{part}:#"), 4096));
+    // In parts, because that directive also closes a client whose unanswered requests exceed it.
+    let channels = (0..64).map(|part| request("SUBSCRIBE", &format!("{part}:#"), 4096));
     let tracking = "CLIENT TRACKING ON BCAST";
     let cases = [
-        ([&b"MULTI\r\n"[..], &b"PING\r\n".repeat(1 << 16)].concat(), 1 + (1 << 16), request("PING", "", 0)),
-        (request("WATCH", "#", 1 << 14), 1, request("WATCH", "more", 1)),
-        (channels.collect(), 1 << 18, request("SUBSCRIBE", "more", 1)),
-        (request(tracking, "PREFIX #:", 1024), 1, request(tracking, "PREFIX more#:", 2000)),
+        (
+            vec![[&b"MULTI\r\n"[..], &b"PING\r\n".repeat(1 << 16)].concat()],
+            1 + (1 << 16),
+            request("PING", "", 0),
+        ),
+        (vec![request("WATCH", "#", 1 << 14)], 1, request("WATCH", "more", 1)),
+        (channels.collect(), 4096, request("SUBSCRIBE", "more", 1)),
+        (vec![request(tracking, "PREFIX #:", 1024)], 1, request(tracking, "PREFIX more#:", 2000)),
     ];
     for (minimum, replies, more) in cases {
         let mut client = node.connect();
         set("1mb");
-        let reply = last_reply(&mut client, &minimum, replies);
-        assert!(!reply.contains("ERR"), "{reply}");
+        for part in minimum {
+            let reply = last_reply(&mut client, &part, replies);
+            assert!(!reply.contains("ERR"), "{reply}");
+        }
         let reply = last_reply(&mut client, &more, 1);
         assert!(reply.ends_with("exceed client-query-buffer-limit"), "{reply}");
         set("1gb");
