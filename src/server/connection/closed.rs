@@ -23,6 +23,7 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::server::Server;
 use crate::server::connection::Connection;
 use crate::server::connection::delay::LONG;
+use crate::server::dispatch::piece::first_request;
 use crate::server::dispatch::step::Obstacle;
 use crate::server::wait::pending::Deferred;
 
@@ -187,9 +188,10 @@ impl Connection {
     }
 
     /// Whether the client of a blocking pop has given up, so that its element has to go back. A pop that finds one at once has met
-    /// no obstacle.
+    /// no obstacle, and the requests behind it run. If there are none, nothing depends on the pop, and the element is worth saving.
     pub(crate) fn has_given_up_pop(&self, has_blocked: bool) -> bool {
-        (has_blocked || self.age() >= Duration::from_millis(LONG)) && self.socket.is_abandoned()
+        let is_last = || first_request(&self.input).1 >= self.received();
+        self.socket.is_abandoned() && (has_blocked || is_last() || self.age() >= Duration::from_millis(LONG))
     }
 }
 
