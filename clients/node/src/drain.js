@@ -86,7 +86,7 @@ function wrap(client, order) {
   client.quit = (/** @type {unknown[]} */ ...words) => {
     const waitedFor = [...all].filter((drain) => drain.isClosing || client.status !== "reconnecting");
     for (const drain of waitedFor) if (drain.lags) drain.add(nextTurn());
-    return after(waitedFor, () => last(() => quit.apply(client, words)));
+    return after(waitedFor, () => last(() => sendLast(client, () => quit.apply(client, words))));
   };
   client.disconnect = (reconnect = false) => {
     if (reconnect) return disconnect.call(client, reconnect);
@@ -100,6 +100,24 @@ function wrap(client, order) {
   };
   byClient.set(client, all);
   return all;
+}
+
+/**
+ * Sends QUIT, and keeps later requests, such as the cache's background reads, off the wire. The server would answer them with a reset,
+ * which can destroy the socket before QUIT's reply is read.
+ * @param {any} client @param {() => unknown} quit
+ */
+function sendLast(client, quit) {
+  const { stream } = client;
+  const before = stream?.bytesWritten;
+  const quitting = quit();
+  const hasLeft = stream?.bytesWritten > before && stream.writableLength === 0 && client.commandQueue.peekBack()?.command.name === "quit";
+  if (hasLeft) {
+    stream.cork();
+    // A server that refuses QUIT keeps the connection.
+    Promise.resolve(quitting).catch(() => stream.uncork());
+  }
+  return quitting;
 }
 
 /** @param {Drain[]} drains @param {() => unknown} act */
