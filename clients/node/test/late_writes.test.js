@@ -13,6 +13,7 @@ import { become, behindLine, cacheOver, clientAt, heldLoader } from "./setup.js"
 
 /** For those who wait for a write to fail. */
 const HASTY = { hardTimeoutMs: 1_000 };
+const TIMED = /table\.remove/;
 
 let node;
 before(async () => (node = await startNode()));
@@ -28,6 +29,7 @@ const settled = (cache) => eventually(() => cache.stats().waiting === 0, "nothin
 async function behindRelay(t, options, clientOptions) {
   const [nears, fars] = [new Set(), new Set()];
   let [wanted, isCut, isDeaf, unheard] = [undefined, false, false, false];
+  let hasSentDeadline = false;
   const cut = () => {
     isCut = true;
     for (const near of nears) near.destroy();
@@ -38,6 +40,7 @@ async function behindRelay(t, options, clientOptions) {
     nears.add(near.on("error", () => {}));
     fars.add(far.on("error", () => {}).on("data", (bytes) => near.write(bytes)));
     near.on("data", (bytes) => {
+      hasSentDeadline ||= TIMED.test(bytes);
       if (isDeaf && bytes.includes("xrange")) return void (unheard = true);
       if (!wanted?.pattern.test(bytes)) return void far.write(bytes);
       wanted.resolve(async () => {
@@ -66,7 +69,7 @@ async function behindRelay(t, options, clientOptions) {
     return eventually(() => unheard, "the log is not read any more");
   };
   const hold = (pattern) => within(`the relay, which waits for ${pattern},`, new Promise((resolve) => (wanted = { pattern, resolve })), 30_000);
-  return { cache, cut, mend, deafen, hold };
+  return { cache, cut, mend, deafen, hold, sendsDeadlines: () => hasSentDeadline };
 }
 
 /** Runs the cases of a test at once. All end before it does, so that it closes whatever they open. */
@@ -125,10 +128,10 @@ test("a write whose connection breaks before it has arrived is repeated while it
 /** A cache that knows the shard's clock, so that its writes carry deadlines. */
 async function timedRelay(t, options) {
   const relay = await behindRelay(t, options);
-  await relay.cache.set("clock", 1);
+  // The clock is read in the background, and only once the key's shard is known.
+  await eventually(() => relay.cache.set("clock", 1).then(relay.sendsDeadlines), "a write has a deadline");
   return relay;
 }
-const TIMED = /table\.remove/;
 const TIMED_WRITES = {
   set: [(cache, key) => cache.set(key, "older")],
   delete: [(cache, key) => cache.delete(key)],
