@@ -34,8 +34,12 @@ const CIRCLES: &[&[&str]] = &[
         "crates/command/src/script/mod.rs",
         "crates/command/src/table.rs",
     ],
-    // LATENCY HISTOGRAM takes the names of commands.
-    &["crates/session/src/commands/latency.rs", "crates/session/src/table.rs"],
+    // LATENCY HISTOGRAM takes the names of commands, and DEBUG UNBATCHED lists some.
+    &[
+        "crates/session/src/commands/debug.rs",
+        "crates/session/src/commands/latency.rs",
+        "crates/session/src/table.rs",
+    ],
 ];
 
 /// Where the server may name `tokio::net`. All other code is told what arrived and says what to send.

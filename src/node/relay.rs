@@ -23,7 +23,6 @@ use slotcast_base::metrics::Metrics;
 use slotcast_base::version;
 use slotcast_net::bus::Bus;
 use slotcast_net::bus::call::{Lane, Peer};
-use slotcast_session::pubsub::message::Message;
 use slotcast_topology::view::View;
 use tokio::runtime::Builder;
 use tokio::time::Instant;
@@ -32,7 +31,8 @@ use crate::node::cluster_task::ClusterTask;
 use crate::node::relay::header::UNNUMBERED_SERVICE;
 use crate::node::relay::sending::{Batch, Stream};
 use crate::server::push::backlog::Receiver;
-use crate::server::push::publisher::{Messages, Outgoing, Publisher, STANDALONE_ONLY, To, Traffic};
+use crate::server::push::publisher::{Lagging, Marked};
+use crate::server::push::publisher::{Messages, Outgoing, Publisher, To, Traffic};
 
 /// Bytes that are put together in one call.
 const AT_ONCE: usize = 256 << 10;
@@ -48,7 +48,10 @@ pub fn start(
     let failed = |error| format!("cannot start a thread: {error}");
     receiving::accept(&bus, view.clone(), inlet, metrics.clone());
     let runtime = Builder::new_current_thread().enable_time().build().map_err(failed)?;
-    let work = join(carry(outgoing, bus, view, metrics), receiving::deliver(incoming, publisher));
+    let work = join(
+        carry(outgoing, bus, view, metrics, publisher.lagging.clone()),
+        receiving::deliver(incoming, publisher),
+    );
     std::thread::Builder::new()
         .name("messages".into())
         .spawn(move || runtime.block_on(work))
@@ -57,7 +60,13 @@ pub fn start(
 }
 
 /// Takes messages to the other nodes, for ever.
-async fn carry(mut outgoing: Receiver<Outgoing>, bus: Bus, view: Arc<ArcSwap<View>>, metrics: Arc<Metrics>) {
+async fn carry(
+    mut outgoing: Receiver<Outgoing>,
+    bus: Bus,
+    view: Arc<ArcSwap<View>>,
+    metrics: Arc<Metrics>,
+    lagging: Arc<Lagging>,
+) {
     let mut streams = BTreeMap::new();
     // A call whose answer nobody waits for would not be sent. The bus bounds how many there are.
     let mut unnumbered = FuturesUnordered::new();
@@ -72,7 +81,9 @@ async fn carry(mut outgoing: Receiver<Outgoing>, bus: Bus, view: Arc<ArcSwap<Vie
         streams.retain(|id, _| view.topology.nodes.contains_key(id));
         for (id, batch) in addressed(&view, &taken) {
             if view.topology.version >= version::NUMBERED_PUBSUB {
-                let stream = streams.entry(id).or_insert_with(|| Stream::open(bus.clone(), metrics.clone()));
+                let stream = streams
+                    .entry(id)
+                    .or_insert_with(|| Stream::open(bus.clone(), metrics.clone(), id, lagging.clone()));
                 let notice = has_lost.then(|| Batch::notice(batch.peer, Instant::now()));
                 let is_wanted = !batch.messages.is_empty() || !batch.receipts.is_empty();
                 for batch in notice.into_iter().chain(is_wanted.then_some(batch)) {
@@ -116,6 +127,7 @@ fn is_for(view: &View, to: To, id: &NodeId) -> bool {
     let is_standalone = || view.topology.nodes.get(id).is_some_and(|node| !node.standalone.are_none());
     match to {
         To::All => true,
+        To::Node(node) => node == *id,
         To::CopiesOf(slot) => is_standalone() || view.topology.slots.owner(slot).is_some_and(has_copy),
         To::StandaloneWithout(shard) => is_standalone() && !has_copy(shard),
         To::Without(shard) => !has_copy(shard),
@@ -123,11 +135,7 @@ fn is_for(view: &View, to: To, id: &NodeId) -> bool {
 }
 
 fn count(mut messages: &[u8]) -> usize {
-    let next = || {
-        messages = messages.strip_prefix(&[STANDALONE_ONLY]).unwrap_or(messages);
-        Message::read(&mut messages).ok()
-    };
-    std::iter::from_fn(next).count()
+    std::iter::from_fn(|| Marked::read(&mut messages).ok()).count()
 }
 
 fn together(all: &[&Outgoing]) -> Bytes {

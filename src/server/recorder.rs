@@ -19,6 +19,7 @@ use slotcast_shard::stopwatch::Times;
 use slotcast_wire::args::Args;
 
 use crate::server::Server;
+use crate::server::split::Split;
 use crate::server::wait::frames::{first_reply, replies};
 
 /// How the errors begin with which a request is refused before it executes (`rejected_calls`).
@@ -171,6 +172,20 @@ impl<'a> Recorder<'a> {
         if !self.recorded.is_shown {
             self.show(session, entry, args);
         }
+    }
+
+    /// A request over several slots counts once, and each of its parts is a sample of its own slot.
+    pub fn finish_split(&mut self, session: &Session, ended: Ended<'_>) {
+        self.finish(session, Ended { weight: None, ..ended });
+        let Some(Ok(split)) = ended.weight.map(|_| Split::of(ended.entry.command, ended.args)) else {
+            return;
+        };
+        let reply = &ended.reply[..ended.reply.len() / split.slots().count().max(1)];
+        let was_split = std::mem::replace(&mut self.recorded.is_split, true);
+        for part in split.requests() {
+            self.finish(session, Ended { args: part.as_args(), reply, ..ended });
+        }
+        self.recorded.is_split = was_split;
     }
 
     /// Counts the reply of an executed request, if it is an error.

@@ -81,6 +81,8 @@ pub struct Metrics {
     pub defrag: Defrag,
     /// SETs acknowledged before they were replicated.
     pub early_fills: Counter,
+    /// Times that a connection has waited before it could go on with its requests.
+    pub request_waits: Counter,
     /// Error replies.
     pub error_replies: Counter,
     /// Error replies by their first word.
@@ -156,6 +158,7 @@ impl Metrics {
             &self.defrag.key_misses,
             &self.defrag.millis,
             &self.early_fills,
+            &self.request_waits,
             &self.error_replies,
             &self.output_limit_disconnections,
             &self.evicted_clients,

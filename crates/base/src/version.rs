@@ -252,6 +252,9 @@ pub const PEER_OPINIONS: u16 = 7;
 /// A leader tells why a write waits (`Outcome::NoRoom`, `Outcome::Queued`).
 pub const WAIT_REASONS: u16 = 8;
 
+/// Transactions, messages, pops and read-only scripts share a write batch (`LoggedMessages`, `NEXT_SCRIPT`), and a query has many jobs.
+pub const MIXED_BATCHES: u16 = 8;
+
 // Version 8: shards and their logs
 
 /// The script cache, its snapshots and migrations (`Piece::Script`) tell loaded scripts from the texts of `EVAL`.

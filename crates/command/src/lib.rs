@@ -38,4 +38,5 @@ pub mod spec;
 pub mod stream;
 pub mod string;
 pub mod table;
+pub mod unbatched;
 pub mod vacancy;

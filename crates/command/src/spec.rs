@@ -190,6 +190,8 @@ pub struct Command {
     pub splits: bool,
     /// Asked before it is split, so that a fault in one part keeps all from executing.
     pub validates: Option<ValidateFn>,
+    /// Why it cannot share a round of replication with the requests around it.
+    pub unbatched: Option<&'static str>,
     /// Since which version nodes know it ([`since`]): it is refused until all of them do.
     pub version: u16,
     /// Who executes it.
@@ -272,6 +274,7 @@ impl Command {
             allocates: None,
             splits: false,
             validates: None,
+            unbatched: None,
             version: since(name),
             run,
         }
@@ -364,6 +367,12 @@ impl Command {
     /// Says which requests are refused whole instead of being split.
     pub const fn validates(mut self, validate: ValidateFn) -> Self {
         self.validates = Some(validate);
+        self
+    }
+
+    /// Says why it ends a write batch. A container's reason holds for its subcommands.
+    pub const fn unbatched(mut self, why: &'static str) -> Self {
+        self.unbatched = Some(why);
         self
     }
 

@@ -2,6 +2,7 @@
 
 use parking_lot::Mutex;
 use slotcast_command::spec::{Command, Flags};
+use slotcast_command::unbatched::{ADMINISTERS, SPANS_SHARDS};
 use slotcast_topology::PortKind;
 
 use crate::CLUSTER_DISABLED;
@@ -22,6 +23,8 @@ pub struct Entry {
     pub may_be_slow: bool,
     /// Executed even between MULTI and EXEC, not queued.
     pub at_once: bool,
+    /// See [`Entry::why_unbatched`].
+    pub unbatched: Option<&'static str>,
     /// Of a container; HELP is among them.
     pub subcommands: &'static [Entry],
     /// Subcommands that are refused with an explanation.
@@ -58,6 +61,13 @@ impl Entry {
         self.session.map(|run| if is_hidden { refused } else { run })
     }
 
+    /// Why its requests end a write batch. `is_undivided`: one shard has all keys, and the client is at the standalone port.
+    #[inline]
+    pub fn why_unbatched(&self, is_undivided: bool) -> Option<&'static str> {
+        let spans_shards = self.command.keys.is_empty() && self.session.is_none() && !is_undivided;
+        self.unbatched.or(spans_shards.then_some(SPANS_SHARDS))
+    }
+
     /// Of a data command. Entries live as long as the process, so their parts are leaked, once each.
     pub fn of_command(command: &'static Command, help: &Row) -> Self {
         let subcommands =
@@ -82,11 +92,23 @@ impl Entry {
         // The session's commands may take long whatever their complexity: INFO's is O(1).
         let is_constant = session.is_none() && (command.complexity.starts_with("O(1)") || name == "del");
         let (number, may_be_slow) = (number(name), !command.flags.has(Flags::FAST) && !is_constant);
-        Self { name, command, session, number, may_be_slow, at_once: false, subcommands: &[], refused: &[] }
+        let unbatched = command.unbatched.or(command.flags.has(Flags::ADMIN).then_some(ADMINISTERS));
+        Self {
+            name,
+            command,
+            session,
+            number,
+            may_be_slow,
+            at_once: false,
+            unbatched,
+            subcommands: &[],
+            refused: &[],
+        }
     }
 
     fn subcommand_of(container: &Command, command: &'static Command, session: Option<SessionFn>) -> Self {
-        Self::new(format!("{}|{}", container.name, command.name).leak(), command, session)
+        let entry = Self::new(format!("{}|{}", container.name, command.name).leak(), command, session);
+        Self { unbatched: entry.unbatched.or(container.unbatched), ..entry }
     }
 
     /// Every container has HELP, which belongs to its group.

@@ -73,6 +73,12 @@ impl Row {
         self
     }
 
+    /// As [`Command::unbatched`].
+    pub const fn unbatched(mut self, why: &'static str) -> Self {
+        self.command = self.command.unbatched(why);
+        self
+    }
+
     /// As [`Command::flags`].
     pub const fn flags(mut self, flags: Flags) -> Self {
         self.command = self.command.flags(flags);

@@ -68,7 +68,8 @@ pub enum PieceReply {
     Applied {
         /// The replies, as bytes.
         bytes: Vec<u8>,
-        /// Where each of a transaction's replies ends in `bytes` (empty for requests; `None`: aborted by WATCH).
+        /// If a transaction has executed: where each of its replies ends, or `None` if a watched key had changed. One that shares
+        /// its piece watches nothing, and its replies are found by counting.
         transaction: Option<Option<Vec<usize>>>,
         /// The entry's log index.
         index: u64,
@@ -85,6 +86,13 @@ pub enum PieceReply {
     Nothing,
     /// Certainly not: this node doesn't lead the shard, or the slots have gone. It can be routed again.
     NotLeader,
+}
+
+impl PieceReply {
+    /// The answer to a piece of `count` steps, of which so many were `reached`.
+    pub fn up_to(self, reached: usize, count: usize) -> Self {
+        if reached < count { PieceReply::Partly(reached, Box::new(self)) } else { self }
+    }
 }
 
 /// Nothing was done: a script that runs for long has the keys.

@@ -5,6 +5,8 @@ use slotcast_keyspace::event::Occurrence;
 use slotcast_keyspace::locked::{Lookups, Publication};
 use slotcast_tracking::slots::Slots;
 
+use crate::forwarding::messages::MessageId;
+
 /// Who hears of effects. Called while the locks of the slots concerned are held, in the order of application, so
 /// that nothing can be read between a change and its notice; it must be short and must not touch the keyspace.
 pub trait Observer: Audience + Send + Sync {
@@ -31,6 +33,9 @@ pub trait Observer: Audience + Send + Sync {
     fn announce(&self, _database: u32, _here: bool, _events: &[Occurrence]) {}
     /// A script has published these messages, on these channels. `here`: as above.
     fn publish(&self, _here: bool, _messages: &[Publication]) {}
+    /// The next write follows this [logged message](crate::forwarding::messages), which is not for the `lagging` nodes; no lock is
+    /// held. `here`: as above.
+    fn deliver(&self, _here: bool, _id: MessageId, _request: &[u8], _lagging: &[&[u8]]) {}
     /// A key went since its time came, or since memory was short; for the counters.
     fn removed(&self, change: Change);
     /// A read that waited for the log has looked keys up; for the counters.

@@ -45,6 +45,14 @@ impl Stopwatch {
         self.times.each.extend(took);
     }
 
+    /// The step with this number has ended. If it is a transaction, the laps of its requests become one.
+    pub fn end_step(&mut self, step: usize) {
+        if let Some(took) = self.split() {
+            let inner = self.times.each.drain(step.min(self.times.each.len())..).sum::<Duration>();
+            self.times.each.push(took + inner);
+        }
+    }
+
     /// `None`: it has not run.
     pub fn stop(mut self) -> Option<Times> {
         self.split().map(|_| self.times)

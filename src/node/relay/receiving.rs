@@ -103,6 +103,7 @@ pub async fn deliver(mut incoming: Receiver<Incoming>, publisher: Arc<Publisher>
             publisher.close_keyspace_subscribers("this node has had no room for keyspace notifications");
         }
         for Incoming { messages, published, answer } in batches {
+            publisher.deliver_handed_over();
             if messages.is_empty() && answer.is_some() {
                 publisher.close_subscribers(published, "messages of another node have not arrived");
             }

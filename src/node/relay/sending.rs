@@ -10,6 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::stream::{FuturesOrdered, StreamExt};
 use slotcast_base::codec::read_short;
+use slotcast_base::id::NodeId;
 use slotcast_base::metrics::Metrics;
 use slotcast_event_loop::spawn_boxed;
 use slotcast_net::bus::Bus;
@@ -19,6 +20,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use crate::node::relay::header::{DELIVERED, Header, STREAM_SERVICE};
 use crate::server::push::backlog::{MAX_BYTES, MAX_WAITING};
+use crate::server::push::publisher::Lagging;
 use crate::server::push::receipt::Receipt;
 
 /// Batches that the stream's task has yet to look at; whoever has more waits for it.
@@ -75,14 +77,31 @@ pub struct Stream {
     sent: u64,
     /// Since when no call has succeeded, if one has failed.
     failing: Option<Instant>,
+    node: NodeId,
+    /// The node is among the lagging ones until it has the batches below this number.
+    lags_until: Option<u64>,
+    lagging: Arc<Lagging>,
 }
 
 impl Stream {
     /// Starts a stream on the calling runtime. It ends when what this returns is dropped.
-    pub fn open(bus: Bus, metrics: Arc<Metrics>) -> mpsc::Sender<Batch> {
+    pub fn open(bus: Bus, metrics: Arc<Metrics>, node: NodeId, lagging: Arc<Lagging>) -> mpsc::Sender<Batch> {
         let (sender, batches) = mpsc::channel(HANDOVER);
         let (waiting, bytes, floor, calls, sent, failing) = Default::default();
-        let stream = Stream { bus, metrics, id: rand::random(), waiting, bytes, floor, calls, sent, failing };
+        let stream = Stream {
+            bus,
+            metrics,
+            id: rand::random(),
+            waiting,
+            bytes,
+            floor,
+            calls,
+            sent,
+            failing,
+            node,
+            lags_until: None,
+            lagging,
+        };
         spawn_boxed(stream.run(batches));
         sender
     }
@@ -97,13 +116,15 @@ impl Stream {
                 _ = pace.tick(), if !self.waiting.is_empty() => self.look(),
                 batch = batches.recv() => match batch {
                     Some(batch) => self.add(batch),
-                    None => return self.waiting.iter_mut().for_each(Batch::release_publishers),
+                    None => break,
                 },
             }
             if self.failing.is_none() {
                 self.send(WINDOW);
             }
         }
+        self.waiting.iter_mut().for_each(Batch::release_publishers);
+        self.lagging.lock().remove(&self.node);
     }
 
     fn add(&mut self, mut batch: Batch) {
@@ -116,6 +137,7 @@ impl Stream {
         let fits = self.bytes == 0
             || self.bytes + batch.messages.len() <= MAX_BYTES && self.waiting.len() < MAX_WAITING;
         if !fits || !self.is_worth_waiting(batch.peer) {
+            self.note_lag();
             batch.release_publishers();
         }
         if !fits && !batch.is_notice() {
@@ -153,6 +175,9 @@ impl Stream {
         };
         let Some(batch) = self.waiting.pop_front() else { return };
         (self.floor, self.bytes, self.failing) = (self.floor + 1, self.bytes - batch.messages.len(), None);
+        if self.lags_until.take_if(|until| *until <= self.floor || self.waiting.is_empty()).is_some() {
+            self.lagging.lock().remove(&self.node);
+        }
         let mut rest = counts;
         let mut counts = std::iter::from_fn(|| read_short(&mut rest).ok()).enumerate();
         for (place, receipt) in batch.receipts {
@@ -179,8 +204,15 @@ impl Stream {
 
     fn release_if_hopeless(&mut self) {
         if self.waiting.back().is_some_and(|last| !self.is_worth_waiting(last.peer)) {
+            self.note_lag();
             self.waiting.iter_mut().for_each(Batch::release_publishers);
         }
+    }
+
+    /// To be called before publishers are released: the log must not bring the node their next messages ahead of those that wait.
+    fn note_lag(&mut self) {
+        self.lags_until = Some(self.floor + self.waiting.len() as u64 + 1);
+        self.lagging.lock().insert(self.node);
     }
 
     fn is_overdue(&self) -> bool {

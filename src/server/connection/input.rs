@@ -3,12 +3,12 @@
 //! Memory grows with what has arrived, never with what was only announced: it doubles, but not beyond the end of a
 //! request whose length is known, and what is no longer needed is given back.
 //!
-//! The requests of a [run](crate::server::dispatch::gather) go to several shards at once, and some may have to be routed again.
+//! The requests of a [run](crate::server::dispatch::run) go to several shards at once, and some are put off or routed again.
 //! Those behind them that are executed already stay here, with their replies, until their turn comes.
 
 use std::ops::{Deref, Range};
 
-use crate::server::script::caller::Postponed;
+use crate::server::dispatch::run::{Executed, Member};
 use crate::server::split::PartReplies;
 
 /// Bytes that may stay free behind a request: the next read needs no further memory.
@@ -21,20 +21,7 @@ pub struct Input {
     /// So many of them are executed. Moving the rest forward after each turn would make a long pipeline quadratic.
     start: usize,
     /// The last first. They belong to one run, which bounds them.
-    early: Vec<Early>,
-}
-
-/// Consecutive requests that were executed before their turn.
-#[derive(Default)]
-pub struct Early {
-    /// Their place in the input.
-    pub requests: Range<usize>,
-    /// Their replies.
-    pub replies: Vec<u8>,
-    /// The messages of their scripts.
-    pub messages: Vec<Postponed>,
-    /// In place of the replies, if it is one request of which only some parts were executed.
-    pub parts: PartReplies,
+    early: Vec<Executed>,
 }
 
 impl Drop for Input {
@@ -66,11 +53,12 @@ impl Input {
 
     /// Forgets the first bytes: they are executed.
     pub fn consume(&mut self, count: usize) {
-        for Early { requests, .. } in &mut self.early {
-            *requests = requests.start.saturating_sub(count)..requests.end.saturating_sub(count);
+        self.early.pop_if(|early| early.member.bytes.end <= count);
+        for Executed { member: Member { bytes, .. }, .. } in &mut self.early {
+            *bytes = bytes.start.saturating_sub(count)..bytes.end.saturating_sub(count);
         }
         if count >= self.len() {
-            (self.bytes, self.start) = (Vec::new(), 0);
+            *self = Self::default();
             return;
         }
         self.start += count;
@@ -90,7 +78,7 @@ impl Input {
     }
 
     /// Keeps replies until their turn. They are in order, and in front of all that are kept.
-    pub fn keep(&mut self, early: Vec<Early>) {
+    pub fn keep(&mut self, early: Vec<Executed>) {
         self.early.extend(early.into_iter().rev());
     }
 
@@ -99,27 +87,28 @@ impl Input {
         !self.early.is_empty()
     }
 
-    /// With all before `at` answered: appends the replies whose turn it is, and lets their messages go. Returns what has to be executed next.
-    pub fn advance(&mut self, mut at: usize, out: &mut Vec<u8>) -> Range<usize> {
-        while let Some(early) =
-            self.early.pop_if(|early| early.requests.start <= at && early.parts.is_empty())
-        {
-            out.extend_from_slice(&early.replies);
-            at = early.requests.end;
-        }
-        at..self.early.last().map_or(self.len(), |early| early.requests.start)
+    /// The request at `at`, if it was executed.
+    #[inline]
+    pub fn take_executed(&mut self, at: usize) -> Option<Executed> {
+        self.early.pop_if(|early| early.member.bytes.start == at && early.parts.is_empty())
     }
 
-    /// The request at `at`, if only some of its parts were executed.
-    pub fn take_unfinished(&mut self, at: usize) -> Option<Early> {
-        self.early.pop_if(|early| early.requests.start == at && !early.parts.is_empty())
+    /// The request at `at` and the replies to its parts, if only some were executed. It counts as kept until it is consumed, since no
+    /// push may pass those replies.
+    pub fn take_unfinished(&mut self, at: usize) -> Option<(&Member, PartReplies)> {
+        let early = self.early.last_mut().filter(|early| early.member.bytes.start == at)?;
+        Some((&early.member, std::mem::take(&mut early.parts)))
+    }
+
+    /// What has to be executed from `at` on, before the next reply that is kept.
+    pub fn gap(&self, at: usize) -> Range<usize> {
+        at..self.early.last().map_or(self.len(), |early| early.member.bytes.start)
     }
 
     /// Bytes of the replies that are kept.
     pub fn replies_len(&self) -> usize {
-        let replies =
-            self.early.iter().flat_map(|early| early.parts.iter().flatten().chain([&early.replies]));
-        replies.map(Vec::len).sum()
+        let of_parts = self.early.iter().flat_map(|early| &early.parts).flatten().map(Vec::len);
+        self.early.iter().map(|early| early.reply.len()).chain(of_parts).sum()
     }
 
     /// Memory beyond the bytes.
@@ -131,6 +120,7 @@ impl Input {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::server::dispatch::run::Placement;
 
     const PART: [u8; 10_000] = [0; 10_000];
 
@@ -147,16 +137,21 @@ mod tests {
 
     #[test]
     fn early_replies_come_in_their_turn() {
-        let (mut input, mut out) = (Input::default(), Vec::new());
-        let early = |requests, replies: &str| Early { requests, replies: replies.into(), ..Early::default() };
+        let mut input = Input::default();
+        let entry = slotcast_session::table::find(b"set").unwrap();
+        let early = |bytes, reply: &'static str| {
+            let member = Member { bytes, entry, placement: Placement::Piece(0), messages: None };
+            Executed { reply: reply.into(), ..Executed::of(member) }
+        };
         input.append(b"abcdefgh", 0);
         input.keep(vec![early(3..4, "D"), early(5..7, "FG")]);
         input.consume(1);
         input.keep(vec![early(1..2, "C")]);
-        assert_eq!((input.advance(0, &mut out), out.len()), (0..1, 0));
-        assert_eq!((input.advance(1, &mut out), input.has_replies()), (3..4, true));
-        assert_eq!((input.advance(4, &mut out), input.has_replies()), (6..7, false));
-        assert_eq!(out, b"CDFG");
+        assert_eq!((input.take_executed(0).is_none(), input.gap(0)), (true, 0..1));
+        assert_eq!([1, 2].map(|at| input.take_executed(at).unwrap().reply), ["C", "D"]);
+        assert_eq!((input.gap(3), input.has_replies()), (3..4, true));
+        assert_eq!(input.take_executed(4).unwrap().reply, "FG");
+        assert_eq!((input.gap(6), input.has_replies()), (6..7, false));
     }
 
     #[test]

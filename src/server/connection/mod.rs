@@ -515,11 +515,11 @@ impl Connection {
         let mut input = std::mem::take(&mut self.input);
         let (mut at, leader) = (0, self.deadlines.leader);
         let halt = loop {
-            let due = input.advance(at, &mut scratch.output);
-            if let Some(pending) = Pending::unfinished(&mut input, due.start) {
-                at = due.start;
+            at = self.conclude_due(&mut input, at, &mut scratch.output);
+            if let Some(pending) = Pending::unfinished(&mut input, at) {
                 break Halt::Wait(pending);
             }
+            let due = input.gap(at);
             let (consumed, halt) = self.serve(&input[due.clone()], &mut scratch.output, &mut scratch.batch);
             at = due.start + consumed;
             if !matches!(halt, Halt::Starved) || at < due.end || !input.has_replies() {
@@ -551,7 +551,7 @@ impl Connection {
         }
         dispatch.client.session.client.last_active.store(dispatch.turn.now, Relaxed);
         dispatch.resume(*recorded, self.queue_head.take());
-        dispatch.expect_requests(&mut self.written, deadlines.has_awaited_fills);
+        dispatch.expect_requests(&mut self.written, deadlines);
         let mut at = 0;
         let halt = 'turn: loop {
             let keyspace_of =
@@ -654,6 +654,10 @@ fn defer(
         (Some(entry), Step::Wait(task @ Task::Afar(Afar::Split(_)))) => {
             let run = dispatch.gather(limits).submit_split(rest, batch, number);
             (entry, run.map_or(Awaited::Task(task), Awaited::Run))
+        }
+        (Some(entry), Step::Wait(Task::Transaction(mut planned))) => {
+            let run = dispatch.gather(limits).submit_transaction(&mut planned, rest, batch, number);
+            (entry, run.map_or(Awaited::Task(Task::Transaction(planned)), Awaited::Run))
         }
         (Some(entry), Step::Retry(obstacle)) => (entry, Awaited::Obstacle(obstacle)),
         (Some(entry), Step::Wait(task)) => (entry, Awaited::Task(task)),

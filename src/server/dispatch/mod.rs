@@ -29,6 +29,7 @@ pub mod queued;
 pub mod remote;
 pub mod requester;
 pub mod routing;
+pub mod run;
 mod screen;
 pub mod scripts;
 pub mod step;
@@ -62,7 +63,7 @@ use crate::server::connection::batch::Prepared;
 use crate::server::dispatch::admission::Admission;
 use crate::server::dispatch::admission::journal::note_dependency;
 use crate::server::dispatch::execution::Executor;
-use crate::server::dispatch::execution::blocking::queue_up;
+use crate::server::dispatch::execution::blocking::{begins_run, has_pop, queue_up};
 use crate::server::dispatch::execution::walk::walk_shards;
 use crate::server::dispatch::execution::watch::watch_keys;
 use crate::server::dispatch::fills::EarlyFills;
@@ -70,22 +71,25 @@ use crate::server::dispatch::gather::{BatchRules, Gather};
 use crate::server::dispatch::import::route_import;
 use crate::server::dispatch::logs::want_logs;
 use crate::server::dispatch::other_nodes::involve_others;
+use crate::server::dispatch::piece::{last_request, with_first_request};
 use crate::server::dispatch::queued::check_rights_again;
 use crate::server::dispatch::requester::Requester;
 use crate::server::dispatch::routing::Router;
 use crate::server::dispatch::routing::redirects::route_channels;
 use crate::server::dispatch::routing::standalone::fan_out;
+use crate::server::dispatch::run::{Executed, Member, Placement};
 use crate::server::dispatch::screen::Screen;
 use crate::server::dispatch::scripts::busy::{about_scripts, wait_for_renewal};
 use crate::server::dispatch::scripts::in_place::{InPlace, Unfinished};
 use crate::server::dispatch::scripts::replica_cache::on_replica_scripts;
 use crate::server::dispatch::scripts::{ScriptJobs, Scripted};
 use crate::server::dispatch::step::{Obstacle, Position, Refusal, Step, Task};
-use crate::server::dispatch::subscribing::{Listening, publish};
+use crate::server::dispatch::subscribing::{Listening, answer_message, publish};
 use crate::server::dispatch::turn::{Shards, Turn};
 use crate::server::recorder::{Ended, Recorded, Recorder};
 use crate::server::wait::confirmed::Confirmed;
 use crate::server::wait::counting::Counting;
+use crate::server::wait::pending::Deadlines;
 use crate::server::wait::written::Written;
 use crate::server::{SINGLE, Server, awaited_stage};
 
@@ -100,6 +104,10 @@ pub struct Dispatch<'a> {
     admission: Admission,
     scripts: ScriptJobs,
     executor: Executor,
+    /// The turn's first request has come back from a run.
+    goes_alone: bool,
+    /// The request at hand may block, and another pop stands close behind it.
+    has_pop_behind: bool,
 }
 
 impl<'a> Dispatch<'a> {
@@ -135,6 +143,8 @@ impl<'a> Dispatch<'a> {
             router: Router::new(selected),
             scripts: ScriptJobs::default(),
             executor,
+            goes_alone: false,
+            has_pop_behind: false,
         }
     }
 
@@ -152,6 +162,10 @@ impl<'a> Dispatch<'a> {
         let weight = pace::pick();
         let begun = (weight.is_some() || self.recorder.wants_time(entry)).then(Instant::now);
         self.client.session.last_command = entry.name;
+        if entry.command.flags.has(Flags::BLOCKING) {
+            self.has_pop_behind =
+                self.turn.view.is_some() && !self.goes_alone && has_pop(&buf[prepared.consumed()..]);
+        }
 
         // Most requests are data commands that screening could not refuse, and they skip it.
         let is_plain = entry.session.is_none() && self.client.session.is_plain() && !self.screen.checks_all();
@@ -245,6 +259,9 @@ impl<'a> Dispatch<'a> {
             return walk_shards(turn, client, router, admission.locks(), executor, request, needs);
         };
         if command.flags.has(Flags::BLOCKING) {
+            if self.has_pop_behind && begins_run(turn, client.session, shard, request, needs) {
+                return Step::Propose(shard.clone());
+            }
             match queue_up(turn, client.session, router, shard, request, needs) {
                 Ok(Some(place)) => return Step::Wait(Task::Queue(Box::new(place))),
                 Ok(None) => {}
@@ -306,8 +323,51 @@ impl<'a> Dispatch<'a> {
     /// Begins the write batch for a request that was dispatched to [`Step::Propose`]. `limits` are the connection's.
     pub fn gather<'g>(&'g mut self, limits: &'g Limits) -> Gather<'g, 'a> {
         let Self { turn, client, screen, router, admission, scripts, recorder, .. } = self;
-        let rules = BatchRules { limits, is_screened: screen.checks_all(), times_all: recorder.looks_at_all };
+        let goes_alone = self.goes_alone || screen.checks_all();
+        let rules =
+            BatchRules { limits, outbox: client.outbox, goes_alone, times_all: recorder.looks_at_all };
         Gather::new(turn, client.session, router, admission, scripts, rules)
+    }
+
+    /// Answers and records a member of a run, whose turn has come. `request` has its bytes.
+    pub fn conclude(&mut self, executed: Executed, request: &[u8]) {
+        let Executed { member, reply, took, weight, mut is_ordinary, .. } = executed;
+        let Member { entry, placement, messages, .. } = member;
+        let mut mark = self.client.out.len();
+        match &placement {
+            Placement::Transaction(_, block) => {
+                mark = self.conclude_transaction(block, messages.as_ref(), &reply, request)
+            }
+            Placement::Message if reply.is_empty() => {
+                for published in messages.iter().flat_map(|messages| messages.take_over().published) {
+                    answer_message(&mut self.client, published);
+                }
+            }
+            Placement::Refused(error) => {
+                // ACL LOG learns of it.
+                with_first_request(request, |args| {
+                    _ = self.client.session.admit(&self.turn.server.context, entry, args)
+                });
+                self.client.error(error);
+                is_ordinary = false;
+            }
+            _ => self.client.out.extend_from_slice(&reply),
+        }
+        let Self { client, recorder, .. } = self;
+        let mut finish = |args: Args<'_>| {
+            let ended = Ended { entry, args, reply: &client.out[mark..], took, weight };
+            match placement {
+                Placement::Parts { .. } => recorder.finish_split(client.session, ended),
+                _ => recorder.finish(client.session, ended),
+            }
+        };
+        match placement {
+            _ if is_ordinary => recorder.count(entry, took),
+            Placement::Transaction(..) => finish(last_request(request).as_args()),
+            _ => with_first_request(request, finish),
+        }
+        client.session.last_command = entry.name;
+        recorder.recorded.end_request(client.session, entry.name, (client.out, mark));
     }
 }
 
@@ -516,12 +576,13 @@ impl<'a> Dispatch<'a> {
 
     /// Prepares a [resumed](Dispatch::resume) turn for the requests in the connection's input.
     #[inline]
-    pub fn expect_requests(&mut self, written: &'a mut Written, has_awaited_fills: bool) {
+    pub fn expect_requests(&mut self, written: &'a mut Written, waits: &Deadlines) {
         // The parts of a split request have no turns of their own in which they could wait for amendments.
         if !self.recorder.recorded.is_split {
             self.screen.note_amendments(self.client.outbox);
         }
-        self.fills.resume(written, has_awaited_fills);
+        self.fills.resume(written, waits.has_awaited_fills);
+        self.goes_alone = waits.goes_alone;
     }
 
     #[inline]

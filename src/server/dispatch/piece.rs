@@ -2,8 +2,8 @@
 
 use slotcast_session::Session;
 use slotcast_shard::Shard;
-use slotcast_shard::asker::{Asker, PieceReply};
-use slotcast_shard::log::mailbox::ReturnAddress;
+use slotcast_shard::asker::PieceReply;
+use slotcast_shard::log::mailbox::{Hold, ReturnAddress};
 use slotcast_shard::log::piece::{Piece, PieceStep};
 use slotcast_shard::script::renewal::ReadsBetween;
 use slotcast_wire::args::{Args, OwnedArgs};
@@ -23,7 +23,16 @@ pub fn with_first_request(input: &[u8], look: impl FnOnce(Args<'_>)) {
     parse_first(input, |args, _| look(args));
 }
 
-fn parse_first<R>(input: &[u8], look: impl FnOnce(Args<'_>, usize) -> R) -> Option<R> {
+/// The last of some whole requests.
+pub fn last_request(mut input: &[u8]) -> OwnedArgs {
+    while let Some(length) = parse_first(input, |_, length| length).filter(|length| *length < input.len()) {
+        input = &input[length..];
+    }
+    first_request(input).0
+}
+
+/// Shows the request at the start of `input` and its length, if it is whole.
+pub fn parse_first<R>(input: &[u8], look: impl FnOnce(Args<'_>, usize) -> R) -> Option<R> {
     let (mut parser, mut request, mut at) = (RequestParser::default(), Request::default(), 0);
     loop {
         match parser.parse(&input[at..], &Limits::TRUSTED, &mut request).ok()? {
@@ -41,12 +50,12 @@ pub fn propose(
     steps: Vec<PieceStep>,
     units: Vec<u8>,
 ) -> oneshot::Receiver<PieceReply> {
-    propose_as((session, asker(session)), shard, steps, units, None)
+    propose_holding(session, shard, steps, units, None)
 }
 
-/// The same on behalf of another asker than the session's own. `messages` are those of a transaction.
-pub fn propose_as(
-    (session, asker): (&Session, Asker),
+/// The same for a transaction, with its messages.
+pub fn propose_holding(
+    session: &Session,
     shard: &Shard,
     steps: Vec<PieceStep>,
     units: Vec<u8>,
@@ -54,18 +63,27 @@ pub fn propose_as(
 ) -> oneshot::Receiver<PieceReply> {
     let (mut reply, receiver) = ReturnAddress::here();
     if let Some(messages) = messages {
-        reply.caller = Some(messages.caller());
+        reply.held.push_back(Hold { step: 0, is_inside: true, caller: messages.caller() });
     }
-    let piece =
-        Piece { asker, proto: session.proto, database: shard.keyspace.number, ..Piece::of(reply, steps) };
+    let piece = Piece {
+        asker: asker(session),
+        proto: session.proto,
+        database: shard.keyspace.number,
+        ..Piece::of(reply, steps)
+    };
+    hand_over(shard, piece, units, &[]);
+    receiver
+}
+
+/// The same for a finished piece, and the bytes of its logged messages.
+pub fn hand_over(shard: &Shard, piece: Piece, units: Vec<u8>, messages: &[u8]) {
     match shard.proposer() {
         _ if piece.asker.is_forwarded => {
             let units = ReadsBetween::prepend(shard, &piece, units);
-            shard.outbound.submit(piece, units);
+            shard.outbound.submit_with_messages(piece, units, messages);
         }
         Some(proposer) => proposer.submit(piece, units),
         // Its group is not attached yet; the connection tries again, and is surely still there.
         None => piece.reply.send(PieceReply::NotLeader),
     }
-    receiver
 }

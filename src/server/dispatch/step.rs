@@ -157,7 +157,7 @@ pub struct Planned {
     /// Its messages, if it has queued any.
     pub messages: Option<Postponed>,
     /// The memory that it may take.
-    pub _charge: Option<Charge>,
+    pub charge: Option<Charge>,
 }
 
 /// How a transaction executes.

@@ -8,6 +8,7 @@ use slotcast_wire::reply::Proto;
 use crate::server::dispatch::requester::Requester;
 use crate::server::dispatch::turn::Turn;
 use crate::server::push::amendments::Amendment;
+use crate::server::push::publisher::Published;
 
 /// What a session was before a command, as far as others follow it.
 pub(crate) struct Listening {
@@ -65,12 +66,12 @@ impl Listening {
 /// PUBLISH and SPUBLISH. At the standalone port the reply waits until the other nodes have the message, and counts their receivers.
 pub fn publish(turn: &Turn<'_>, client: &mut Requester<'_>, sharded: bool, args: Args<'_>) {
     let message = Message { sharded, channel: args.at(1), payload: args.at(2) };
-    let publisher = &turn.server.publisher;
+    answer_message(client, turn.server.publisher.publish_for(message, turn.is_standalone(), None));
+}
+
+/// Writes the reply to a message that has gone out.
+pub fn answer_message(client: &mut Requester<'_>, published: Published) {
     let mark = client.out.len();
-    let published = match turn.is_standalone() {
-        true => publisher.publish_confirmed(message).map(|(here, elsewhere)| (here, Some(elsewhere))),
-        false => publisher.publish(message).map(|here| (here, None)),
-    };
     match published {
         Ok((here, elsewhere)) => {
             client.reply().integer(here as i64);

@@ -3,7 +3,7 @@
 //! The data requests are executed as one; the session's own commands among them (PING, CLIENT, …) touch no keys and
 //! run right after, and all replies are put together in the order of the requests.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use slotcast_command::error::CommandError;
 use slotcast_command::needs::needs;
@@ -29,17 +29,19 @@ use crate::server::dispatch::execution::expiry::is_overdue;
 use crate::server::dispatch::execution::watch::renew_absent;
 use crate::server::dispatch::logs::{pin_behind, pin_log, reads_logs, reads_only_versions};
 use crate::server::dispatch::other_nodes::involve_others;
+use crate::server::dispatch::piece::with_first_request;
 use crate::server::dispatch::queued::{
     Routed, entries, has_doubtful_flush, on_keys, opts_in, queued_messages, selected_databases, walks_beyond,
 };
 use crate::server::dispatch::requester::Requester;
 use crate::server::dispatch::routing::redirects::route_channels;
 use crate::server::dispatch::routing::stale_maps::FLUSH_AFTER_HANDOVER;
+use crate::server::dispatch::run::Block;
 use crate::server::dispatch::scripts::busy::{held_by_script, wait_for_renewal, wait_for_script};
 use crate::server::dispatch::scripts::in_place::{InPlace, Unfinished};
 use crate::server::dispatch::scripts::{Scripted, holding};
 use crate::server::dispatch::step::{Obstacle, Plan, Planned, Position, Refusal, Step, Task};
-use crate::server::dispatch::subscribing::{Listening, publish};
+use crate::server::dispatch::subscribing::{Listening, answer_message, publish};
 use crate::server::dispatch::turn::Turn;
 use crate::server::recorder::{Ended, Sharers};
 use crate::server::script::caller::{Client, Postponed};
@@ -102,8 +104,8 @@ impl Dispatch<'_> {
             }
             Err(step) => return step,
         };
-        let _charge = self.admission.take_charge(&self.turn);
-        Step::Wait(Task::Transaction(Box::new(Planned { queued, plan, messages, _charge })))
+        let charge = self.admission.take_charge(&self.turn);
+        Step::Wait(Task::Transaction(Box::new(Planned { queued, plan, messages, charge })))
     }
 
     /// Copies a transaction's messages, if they may outlast its connection's wait or have those of scripts between them.
@@ -258,6 +260,40 @@ impl Dispatch<'_> {
         Err(Step::Done)
     }
 
+    /// Answers a transaction that was a member of a run, and whose requests are in `input`. Returns where EXEC's reply begins.
+    pub(super) fn conclude_transaction(
+        &mut self,
+        block: &Block,
+        messages: Option<&Postponed>,
+        replies: &[u8],
+        input: &[u8],
+    ) -> usize {
+        let Self { client, recorder, .. } = self;
+        if let Some(entry) = block.multi {
+            let took = Some(Duration::ZERO);
+            match recorder.looks_at_all {
+                true => with_first_request(input, |args| {
+                    recorder.finish(client.session, Ended { entry, args, reply: &[], took, weight: None });
+                }),
+                false => recorder.count(entry, took),
+            }
+            for nth in 0..=block.queued.requests.len() {
+                let mark = client.out.len();
+                client.reply().simple(if nth == 0 { "OK" } else { "QUEUED" });
+                client.session.finish_request("", client.out, mark);
+            }
+        }
+        let mark = client.out.len();
+        match &block.executed {
+            Some((ends, times)) => {
+                client.out.extend_from_slice(&block.stamp);
+                self.put_together(&block.queued, messages, replies, Some(ends), times);
+            }
+            None => client.out.extend_from_slice(replies),
+        }
+        mark
+    }
+
     /// Writes EXEC's reply. `bytes` holds the data requests' replies, which end at `ends`; that is `None` if a watched key had changed.
     pub fn put_together(
         &mut self,
@@ -277,7 +313,9 @@ impl Dispatch<'_> {
         client.reply().array(queued.requests.len());
         let mut replies = ends.iter().scan(0, |start, end| bytes.get(std::mem::replace(start, *end)..*end));
         let sharers = on_keys(queued).fold(Sharers::default(), |sharers, (entry, _)| sharers.and(entry));
-        let mut of_scripts = messages.map(Postponed::take_over).unwrap_or_default().into_iter().peekable();
+        let held = messages.map(Postponed::take_over).unwrap_or_default();
+        let mut of_scripts = held.of_scripts.into_iter().peekable();
+        let mut published = held.published.into_iter();
         let mut nth = 0;
         let weight = pace::pick();
         for (at, (entry, args)) in entries(queued).zip(&queued.requests).enumerate() {
@@ -300,7 +338,10 @@ impl Dispatch<'_> {
                     let begun = Instant::now();
                     let mut reply = Reply::new(client.out, client.session.proto);
                     let verdict = run(client.session, &turn.server.context, args.as_args(), &mut reply);
-                    carry_out_at_once(turn, client, verdict, args.as_args());
+                    match matches!(verdict, Ok(Verdict::Publish { .. })).then(|| published.next()).flatten() {
+                        Some(published) => answer_message(client, published),
+                        None => carry_out_at_once(turn, client, verdict, args.as_args()),
+                    }
                     involve_others(turn, client, entry, args.as_args(), mark);
                     took = Some(begun.elapsed());
                 }

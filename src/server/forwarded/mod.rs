@@ -37,12 +37,16 @@ pub async fn serve(server: Arc<Server>, from: NodeId, message: Bytes) -> Bytes {
     proposer.group().hurry(from);
     let outcomes = match errands.first() {
         Some(Errand::Write(write)) if write.tag.is_query() => {
-            return queries::answer(&server, &shard, (&message, write)).await.unwrap_or_default();
+            let outcome = queries::answer(&server, &shard, (&message, write)).await;
+            server.publisher.await_copies(from).await;
+            return outcome.unwrap_or_default();
         }
         Some(Errand::Write(_)) => writes::take(&server, &shard, &message, &errands).await,
         Some(Errand::Fetch(id, offset)) => return part(&shard, *id, *offset).into(),
         _ => questions::answer(&server, (&shard, proposer.group()), (&message, &errands)).await,
     };
+    // A node without a replica must have the messages before it sees the writes behind them.
+    server.publisher.await_copies(from).await;
     let has_parts = server.context.view().is_some_and(|view| view.topology.version >= version::OUTCOME_PARTS);
     joined(&shard, &errands, outcomes.unwrap_or_default(), has_parts)
 }

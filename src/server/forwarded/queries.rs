@@ -11,11 +11,11 @@ use slotcast_event_loop::spawn_joined;
 use slotcast_shard::Shard;
 use slotcast_shard::asker::{Asker, PieceReply};
 use slotcast_shard::forwarding::errand::{Errand, Write};
-use slotcast_shard::forwarding::outcome::Outcome;
+use slotcast_shard::forwarding::outcome::{NEXT_SCRIPT, Outcome, Told};
 use slotcast_shard::forwarding::span::Span;
 use slotcast_shard::forwarding::tag::Tag;
 use slotcast_shard::log::piece::PieceStep;
-use slotcast_shard::script::job::Job;
+use slotcast_shard::script::job::{Answer, Job};
 use slotcast_wire::reply::Proto;
 use tokio::time::{Instant, timeout_at};
 
@@ -46,29 +46,36 @@ pub async fn answer(
         }
         let Some(admitted) = admitted else { break };
         match admitted? {
-            Ok(job) if server.forwarded_scripts.lock().insert(tag.id()) => {
+            Ok(jobs) if server.forwarded_scripts.lock().insert(tag.id()) => {
                 let running =
-                    spawn_joined(Class::Control, execute(server.clone(), shard.clone(), (tag, proto), job));
+                    spawn_joined(Class::Control, execute(server.clone(), shard.clone(), (tag, proto), jobs));
                 if timeout_at(until, running).await.is_ok() {
                     return collect(shard, tag);
                 }
             }
-            Err(Refusal::Lasting(error)) => return Some(Outcome::of(0, &bytes_of(&error)).bytes().into()),
+            Err(Refusal::Lasting(error)) => return Some(failure(&bytes_of(&error)).into()),
             _ => server.scripts.released().await,
         }
     }
     Some(Outcome::Running.bytes().into())
 }
 
-/// Its job twice: for a rehearsal, and in case that it has to run aside. Blocking.
-fn admit(server: &Arc<Server>, shard: &Arc<Shard>, message: &[u8]) -> Option<Result<[Job; 2], Refusal>> {
+/// Its jobs as far as they can run now, and the first once more, in case that it has to run aside. Blocking.
+fn admit(
+    server: &Arc<Server>,
+    shard: &Arc<Shard>,
+    message: &[u8],
+) -> Option<Result<(Vec<Job>, Job), Refusal>> {
     let Some(Errand::Write(write)) = Errand::all_of(message).ok()?.1.pop() else { return None };
-    match examine(server, shard, &write, &mut None).map(|(mut steps, _)| steps.pop()) {
-        Ok(Some(PieceStep::Script(job))) => {
-            let job = Job { for_sender: Some(Arc::default()), ..*job };
-            Some(Ok([job.clone(), job]))
+    match examine(server, shard, &write, &mut None) {
+        Ok((steps, _)) => {
+            let jobs = Vec::from_iter(steps.into_iter().map_while(|step| match step {
+                PieceStep::Script(job) => Some(Job { for_sender: Some(Arc::default()), ..*job }),
+                _ => None,
+            }));
+            let first = jobs.first()?.clone();
+            Some(Ok((jobs, first)))
         }
-        Ok(_) => None,
         Err(Refusal::Lasting(error)) => Some(Err(as_reply(&write, error).into())),
         Err(refusal) => Some(Err(refusal)),
     }
@@ -86,27 +93,36 @@ fn collect(shard: &Shard, tag: Tag) -> Option<Bytes> {
 }
 
 /// Runs it, and keeps its outcome.
-async fn execute(server: Arc<Server>, shard: Arc<Shard>, (tag, proto): (Tag, Proto), [job, again]: [Job; 2]) {
+async fn execute(
+    server: Arc<Server>,
+    shard: Arc<Shard>,
+    (tag, proto): (Tag, Proto),
+    (jobs, first): (Vec<Job>, Job),
+) {
     let forwarded = Some((tag, shard.clone()));
     let attendant =
         Attendant { server: server.clone(), asker: Asker::default(), proto, leads: true, forwarded };
-    let (slot, left, is_transaction) = (job.slot, job.for_sender.clone(), job.watched.is_some());
+    let slot = first.slot;
+    let left = Vec::from_iter(jobs.iter().map(|job| (job.for_sender.clone(), job.watched.is_some())));
     // Taken before: what is read may be newer, never older.
-    let (lineage, first, mut stamp) = (shard.history.lineage(), shard.history.applied(), Vec::new());
-    if tag.is_stamped && !is_transaction {
+    let (lineage, before, mut stamp) = (shard.history.lineage(), shard.history.applied(), Vec::new());
+    if tag.is_stamped && first.watched.is_none() {
         // As for a relayed script that writes.
-        stamp = shard.stamp_of(first, 0);
+        stamp = shard.stamp_of(before, 0);
     }
     // With several shards, the leader of another may know the text.
-    let lacks_text = job.databases.is_none() && job.unknown_texts(&shard.keyspace.scripts).next().is_some();
-    let rehearsed = match lacks_text {
+    let has_texts =
+        |job: &Job| job.databases.is_some() || job.unknown_texts(&shard.keyspace.scripts).next().is_none();
+    let steps =
+        Vec::from_iter(jobs.into_iter().take_while(has_texts).map(|job| PieceStep::Script(Box::new(job))));
+    let rehearsed = match steps.is_empty() {
         true => Some(PieceReply::Aside),
-        false => attendant.submit(&shard, vec![PieceStep::Script(Box::new(job))], Vec::new()).await,
+        false => attendant.submit(&shard, steps, Vec::new()).await,
     };
     // These are empty unless it has been ended with an error.
     let bytes = match rehearsed {
-        Some(PieceReply::Applied { bytes, .. }) => Some(bytes),
-        Some(PieceReply::Aside) => attendant.attend_to(again).await.and_then(|((bytes, _), entries)| {
+        Some(PieceReply::Applied { .. } | PieceReply::Partly(..)) => Some(Vec::new()),
+        Some(PieceReply::Aside) => attendant.attend_to(first).await.and_then(|((bytes, _), entries)| {
             // One that has looked at no key has no entry, and may have run a function that a new leader has replaced.
             (!entries.is_empty() || shard.is_leased(Instant::now())).then_some(bytes)
         }),
@@ -115,23 +131,46 @@ async fn execute(server: Arc<Server>, shard: Arc<Shard>, (tag, proto): (Tag, Pro
     // Its condition's entry was not confirmed. It has written nothing, so it can be sent again.
     let bytes = bytes.filter(|bytes| *bytes != bytes_of(&CommandError::text(UNCERTAIN)));
     let has_gone = has_gone(&shard, slot);
-    let span = Span { lineage, first, last: shard.history.applied() };
-    let encode = move || match (bytes, left.and_then(|left| left.lock().take())) {
-        (Some(_), Some(mut answer)) => {
-            answer.bytes.splice(..0, stamp);
-            if is_transaction {
-                span.put(&mut answer.bytes);
+    let span = Span { lineage, first: before, last: shard.history.applied() };
+    let mut answers = Vec::from_iter(
+        left.into_iter().map_while(|(left, is_transaction)| Some((left?.lock().take()?, is_transaction))),
+    );
+    let encode = move || match (bytes, &mut answers[..]) {
+        (Some(_), [(only, is_transaction)]) => {
+            only.bytes.splice(..0, stamp);
+            if *is_transaction {
+                span.put(&mut only.bytes);
             }
-            Outcome::Ran { told: answer.told(is_transaction, &answer.sent_tally()), took: answer.took }
-                .bytes()
+            Outcome::Ran { told: only.told(*is_transaction, &only.sent_tally()), took: only.took }.bytes()
         }
-        (Some(error), None) => Outcome::of(0, &error).bytes(),
-        (None, _) if has_gone => Outcome::Gone.bytes(),
-        (None, _) => Outcome::Again.bytes(),
+        (Some(_), several @ [_, ..]) => joined(several),
+        (Some(error), []) if !error.is_empty() => failure(&error),
+        _ if has_gone => Outcome::Gone.bytes(),
+        _ => Outcome::Again.bytes(),
     };
     // Queries that have waited for one slot end together, and would start a worker each.
     if let Ok(outcome) = spawn_joined(Class::Apply, async move { encode() }).await {
         shard.kept.lock().keep(tag.id(), outcome, shard.stamp.now());
     }
     server.forwarded_scripts.lock().remove(&tag.id());
+}
+
+/// The outcome of a query whose first job has ended with this error. The others have not run.
+fn failure(error: &[u8]) -> Vec<u8> {
+    Outcome::Done { index: 0, reached: 1, refused: Vec::new(), told: Told::of(error) }.bytes()
+}
+
+/// The outcome of several jobs, each with whether it is a transaction.
+fn joined(answers: &[(Answer, bool)]) -> Vec<u8> {
+    let tallies = Vec::from_iter(answers.iter().map(|(answer, _)| answer.sent_tally()));
+    let bytes = Vec::from_iter(answers.iter().map(|(answer, _)| &answer.bytes[..])).concat();
+    let mut all = Told::of(&bytes);
+    for ((answer, is_transaction), tally) in answers.iter().zip(&tallies) {
+        let told = answer.told(*is_transaction, tally);
+        all.transaction = all.transaction.or(told.transaction);
+        all.messages.extend(told.messages);
+        all.messages.push(NEXT_SCRIPT);
+    }
+    all.messages.pop();
+    Outcome::Ran { told: all, took: answers.iter().map(|(answer, _)| answer.took).sum() }.bytes()
 }

@@ -22,7 +22,7 @@ use slotcast_shard::forwarding::tag::Tag;
 use slotcast_shard::log::mailbox::ReturnAddress;
 use slotcast_shard::log::parts::PART_BYTES;
 use slotcast_shard::log::piece::{OUTCOME_TIMEOUT, Piece, PieceStep};
-use slotcast_shard::log::proposal::{Unit, Units, put_tag};
+use slotcast_shard::log::proposal::{Unit, Units, put_tag_with_messages};
 use slotcast_shard::log::request::{may_allocate, parse_logged};
 use slotcast_shard::log::selection::Sorted;
 use slotcast_shard::script::job::Job;
@@ -219,7 +219,7 @@ fn submit(server: &Arc<Server>, shard: &Arc<Shard>, message: &[u8], measures: bo
             }
         };
         let (steps, units) = match steps {
-            Ok((steps, units)) => tagged(tag, steps, units),
+            Ok((steps, units)) => tagged(tag, write.messages, steps, units),
             Err(Refusal::Lasting(error)) if write.may_fail => failed(tag, Some(&as_reply(&write, error))),
             Err(Refusal::Passing(Obstacle::Lock(taken))) => return Taken::Parks(taken),
             Err(Refusal::Passing(Obstacle::Room)) if tells_reasons(shard) => {
@@ -290,9 +290,10 @@ fn has_request(units: &[u8], matches: fn(&[u8]) -> bool) -> bool {
 }
 
 /// Steps and their units behind a tag.
-fn tagged(tag: Tag, mut steps: Vec<PieceStep>, units: &[u8]) -> (Vec<PieceStep>, Vec<u8>) {
-    let (tag, mut all) = (Tag { units: steps.len() as u32, ..tag }, Vec::with_capacity(units.len() + 64));
-    put_tag(&tag, &mut all);
+fn tagged(tag: Tag, messages: &[u8], mut steps: Vec<PieceStep>, units: &[u8]) -> (Vec<PieceStep>, Vec<u8>) {
+    let (tag, mut all) =
+        (Tag { units: steps.len() as u32, ..tag }, Vec::with_capacity(units.len() + messages.len() + 64));
+    put_tag_with_messages(&tag, messages, &mut all);
     all.extend_from_slice(units);
     steps.insert(0, PieceStep::Tagged(tag));
     (steps, all)
@@ -423,6 +424,7 @@ mod tests {
                 may_fail: false,
                 user: b"",
                 units: b"",
+                messages: b"",
                 scripts: vec![(
                     0,
                     Script { requests, watched: Some(Vec::new()), slot: None, databases: None },

@@ -2,6 +2,7 @@
 
 pub mod amendments;
 pub(crate) mod backlog;
+mod delivered;
 pub mod feeding;
 pub mod invalidation;
 pub(crate) mod mirrored;

@@ -17,16 +17,18 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use arc_swap::ArcSwap;
-use slotcast_base::id::GroupId;
+use slotcast_base::id::{GroupId, NodeId};
 use slotcast_config::Config;
 use slotcast_config::notify::NotifyEvents;
 use slotcast_config::setting::{Live, NotifyScope};
 use slotcast_keyspace::event::Occurrence;
 use slotcast_keyspace::locked::Publication;
 use slotcast_session::pubsub::message::Message;
+use slotcast_shard::forwarding::messages::MessageId;
+use slotcast_shard::log::request::with_args;
 use slotcast_topology::view::View;
 
-use crate::server::push::publisher::{Messages, Publisher, STANDALONE_ONLY, To};
+use crate::server::push::publisher::{Messages, Publisher, STANDALONE_ONLY, To, message_of};
 
 /// See the module's documentation.
 pub struct Notifications {
@@ -109,6 +111,24 @@ impl Notifications {
         let batch: Messages = batch.into();
         self.publisher.send(To::All, batch.clone());
         self.publisher.hand_over(batch);
+    }
+
+    /// Delivers a logged message ahead of the next write's events. The proposer sends it where it would send those.
+    pub fn deliver(&self, shard: GroupId, here: bool, id: MessageId, request: &[u8], lagging: &[&[u8]]) {
+        let Some(view) = self.view.get().map(|view| view.load()) else { return };
+        let keeps_up = |node: &NodeId| !lagging.contains(&&node.as_bytes()[..]);
+        with_args(request, |args| {
+            let message = message_of(args);
+            if keeps_up(&view.me) {
+                self.publisher.deliver_in_order(message, Some(id));
+            }
+            let Some(led) = view.topology.shards.get(&shard).filter(|_| here) else { return };
+            for node in
+                view.topology.nodes.keys().filter(|node| !led.copies.contains_key(node) && keeps_up(node))
+            {
+                self.publisher.send_copy(*node, message, id);
+            }
+        });
     }
 
     /// Whether the replica here is to go. The proposer then sends its events, as to any node without one.

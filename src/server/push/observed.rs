@@ -14,6 +14,7 @@ use slotcast_config::setting::Live;
 use slotcast_keyspace::effect::{Audience, Change, Effect};
 use slotcast_keyspace::event::Occurrence;
 use slotcast_keyspace::locked::{Lookups, Publication};
+use slotcast_shard::forwarding::messages::MessageId;
 use slotcast_shard::observer::Observer;
 use slotcast_tracking::ring::Ring;
 use slotcast_tracking::rings::Rings;
@@ -102,6 +103,10 @@ impl Observer for Observed {
         if here {
             self.notifications.publish(messages);
         }
+    }
+
+    fn deliver(&self, here: bool, id: MessageId, request: &[u8], lagging: &[&[u8]]) {
+        self.notifications.deliver(self.shard, here, id, request, lagging);
     }
 
     fn applied(&self, index: u64) {

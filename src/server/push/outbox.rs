@@ -14,6 +14,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use parking_lot::Mutex;
 use slotcast_session::pubsub::message::Push;
 use slotcast_session::shared::clients::Client;
+use slotcast_shard::forwarding::messages::Series;
 use slotcast_tracking::backlog::{Backlog, Form};
 use slotcast_wire::reply::Proto;
 
@@ -29,6 +30,8 @@ pub struct Outbox {
     waiting: AtomicBool,
     /// Here, since the threads that publish for its scripts add to them.
     pub amendments: Amendments,
+    /// Of its last batch that had numbered messages.
+    series: Mutex<Option<Series>>,
 }
 
 struct Queues {
@@ -66,7 +69,21 @@ impl Outbox {
             queues: Mutex::new(queues),
             waiting: AtomicBool::new(false),
             amendments: Amendments::default(),
+            series: Mutex::default(),
         }
+    }
+
+    /// Names the messages of the connection's next batch. `draw` gives a random number.
+    pub fn next_series(&self, draw: impl FnOnce() -> u64) -> Series {
+        let mut series = self.series.lock();
+        let series = series.get_or_insert_with(|| Series { publisher: draw(), batch: 0 });
+        series.batch += 1;
+        *series
+    }
+
+    /// Lets the next batch pass for another connection's, because the last may still publish after it.
+    pub fn forget_series(&self) {
+        *self.series.lock() = None;
     }
 
     /// Whose it is.

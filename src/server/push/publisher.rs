@@ -4,12 +4,16 @@
 //! bounded; what does not fit is counted and dropped, and the subscribers that miss it are closed. Who takes the queue to the
 //! bus is the node's concern.
 
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
+use futures::FutureExt;
+use futures::future::Shared;
 use hashbrown::HashMap;
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use slotcast_base::codec::Malformed;
-use slotcast_base::id::GroupId;
+use slotcast_base::id::{GroupId, NodeId};
 use slotcast_base::metrics::Metrics;
 use slotcast_base::time::Millis;
 use slotcast_command::error::CommandError;
@@ -17,10 +21,13 @@ use slotcast_config::Config;
 use slotcast_session::pubsub::message::{Message, Push};
 use slotcast_session::pubsub::registry::{Kind, Registry};
 use slotcast_session::shared::clients::Client;
+use slotcast_shard::forwarding::messages::MessageId;
+use slotcast_wire::args::Args;
 use slotcast_wire::slot::slot_of;
 use tokio::sync::oneshot;
 
 use crate::server::push::backlog::{Receiver, Sender, backlog};
+use crate::server::push::delivered::Delivered;
 use crate::server::push::outbox::Outbox;
 use crate::server::push::receipt::{Confirmation, Receipt};
 
@@ -30,6 +37,9 @@ pub const MAX_MESSAGE: usize = 64 << 20;
 /// In a batch, stands in front of a message that is only for subscribers at the standalone port. No message begins with it, and
 /// nodes that don't know it have no such port.
 pub const STANDALONE_ONLY: u8 = 2;
+
+/// In a batch, stands in front of a message's id, which is followed by the message.
+const NUMBERED: u8 = 3;
 
 const TOO_LONG: CommandError = CommandError::text(
     "ERR The message is too long for a cluster: at most 64 MiB are carried to the other nodes",
@@ -43,6 +53,57 @@ pub struct Publisher {
     outboxes: RwLock<HashMap<u64, Arc<Outbox>>>,
     /// In a cluster.
     queues: Option<Queues>,
+    /// Locked while a numbered message or a batch that was handed over is delivered, so that two threads keep their order.
+    delivered: Mutex<Delivered>,
+    /// The batches that were [handed over](Publisher::hand_over), which `Queues::here` bounds, and how many are not delivered yet.
+    handed_over: Mutex<VecDeque<Messages>>,
+    undelivered: AtomicUsize,
+    /// For each node without a replica, the last logged message that was sent there.
+    last_copies: Mutex<BTreeMap<NodeId, Shared<Confirmation>>>,
+    /// The nodes that may still lack messages whose publishers have stopped waiting for them.
+    pub lagging: Arc<Lagging>,
+}
+
+/// See [`Publisher::lagging`].
+pub type Lagging = Mutex<BTreeSet<NodeId>>;
+
+/// A message's receivers here, and what tells when the other nodes have delivered it, if its publisher waits for that.
+pub type Published = Result<(usize, Option<Confirmation>), CommandError>;
+
+/// The message of a PUBLISH or SPUBLISH.
+pub fn message_of(args: Args<'_>) -> Message<'_> {
+    Message {
+        sharded: args.name().eq_ignore_ascii_case(b"spublish"),
+        channel: args.at(1),
+        payload: args.at(2),
+    }
+}
+
+/// A message of a batch, with what stands in front of it.
+pub struct Marked<'a> {
+    message: Message<'a>,
+    is_standalone_only: bool,
+    id: Option<MessageId>,
+}
+
+impl<'a> Marked<'a> {
+    /// Takes the next.
+    pub fn read(from: &mut &'a [u8]) -> Result<Self, Malformed> {
+        let mut has_mark = |mark| from.strip_prefix(&[mark]).map(|rest| *from = rest).is_some();
+        let is_standalone_only = has_mark(STANDALONE_ONLY);
+        let id = if has_mark(NUMBERED) { Some(MessageId::read(from)?) } else { None };
+        Ok(Self { message: Message::read(from)?, is_standalone_only, id })
+    }
+}
+
+fn encoded(message: Message<'_>, id: Option<MessageId>) -> Messages {
+    let mut bytes = Vec::with_capacity(message.encoded_len() + id.map_or(0, |id| size_of_val(&id)));
+    if let Some(id) = id {
+        bytes.push(NUMBERED);
+        id.put(&mut bytes);
+    }
+    message.put(&mut bytes);
+    bytes.into()
 }
 
 /// What a thread that must not be held up hands over, and what goes to other nodes.
@@ -65,6 +126,8 @@ pub enum To {
     Without(GroupId),
     /// Those of them that have a standalone port.
     StandaloneWithout(GroupId),
+    /// This one.
+    Node(NodeId),
 }
 
 /// Messages for other nodes.
@@ -79,7 +142,7 @@ pub struct Outgoing {
 
 /// Messages for the subscribers here.
 pub struct Incoming {
-    /// None, with an `answer`: another node has dropped some.
+    /// None, with an `answer`: another node has dropped some. None without: a batch was handed over.
     pub messages: Messages,
     /// Connections that were opened later don't get them: their clients may have heard them elsewhere.
     pub published: Millis,
@@ -115,8 +178,19 @@ impl Publisher {
                 (Some(Queues { here, elsewhere }), Some(Traffic { outgoing, incoming, inlet }))
             }
         };
-        let (subscribers, outboxes) = (Arc::default(), RwLock::default());
-        (Self { config, metrics, subscribers, outboxes, queues }, traffic)
+        let publisher = Self {
+            config,
+            metrics,
+            subscribers: Arc::default(),
+            outboxes: RwLock::default(),
+            queues,
+            delivered: Mutex::default(),
+            handed_over: Mutex::default(),
+            undelivered: AtomicUsize::new(0),
+            last_copies: Mutex::default(),
+            lagging: Arc::default(),
+        };
+        (publisher, traffic)
     }
 
     /// Who subscribes to what.
@@ -141,26 +215,52 @@ impl Publisher {
 
     /// Delivers a message here and hands it on to the other nodes; returns the number of its receivers here.
     pub fn publish(&self, message: Message<'_>) -> Result<usize, CommandError> {
-        self.publish_with(message, None)
+        self.publish_for(message, false, None).map(|(receivers, _)| receivers)
     }
 
-    /// The same, with what tells when the other nodes have delivered it.
-    pub fn publish_confirmed(&self, message: Message<'_>) -> Result<(usize, Confirmation), CommandError> {
-        let (receipt, confirmation) = Receipt::new();
-        self.publish_with(message, Some(receipt)).map(|receivers| (receivers, confirmation))
-    }
-
-    fn publish_with(&self, message: Message<'_>, receipt: Option<Receipt>) -> Result<usize, CommandError> {
+    /// The same for a publisher that `waits` for the other nodes, or whose message the log has a copy of.
+    pub fn publish_for(&self, message: Message<'_>, waits: bool, id: Option<MessageId>) -> Published {
+        let (receipt, confirmation) = (waits && self.queues.is_some()).then(Receipt::new).unzip();
         if self.queues.is_some() {
             if message.encoded_len() > MAX_MESSAGE {
                 return Err(TOO_LONG);
             }
             let to = if message.sharded { To::CopiesOf(slot_of(message.channel)) } else { To::All };
-            let mut bytes = Vec::with_capacity(message.encoded_len());
-            message.put(&mut bytes);
-            self.queue(Outgoing { to, messages: bytes.into(), receipt });
+            self.queue(Outgoing { to, messages: encoded(message, id), receipt });
         }
-        Ok(self.deliver(message))
+        Ok((self.deliver_in_order(message, id), confirmation))
+    }
+
+    /// Delivers a message here, behind the notifications of the writes before it; returns the number of its receivers.
+    pub fn deliver_in_order(&self, message: Message<'_>, id: Option<MessageId>) -> usize {
+        self.deliver_handed_over();
+        self.once(id, || self.deliver(message))
+    }
+
+    fn once(&self, id: Option<MessageId>, deliver: impl FnOnce() -> usize) -> usize {
+        match id {
+            Some(id) => self.delivered.lock().once(id, deliver),
+            None => deliver(),
+        }
+    }
+
+    /// Takes a logged message to a node that has no replica to find it in.
+    pub fn send_copy(&self, node: NodeId, message: Message<'_>, id: MessageId) {
+        let (receipt, confirmation) = Receipt::new();
+        self.queue(Outgoing {
+            to: To::Node(node),
+            messages: encoded(message, Some(id)),
+            receipt: Some(receipt),
+        });
+        self.last_copies.lock().insert(node, confirmation.shared());
+    }
+
+    /// Ends when a node has those that were sent to it so far, or is not waited for any more.
+    pub async fn await_copies(&self, node: NodeId) {
+        let last = self.last_copies.lock().get(&node).cloned();
+        if let Some(last) = last {
+            let _ = last.await;
+        }
     }
 
     /// Delivers messages here for a thread that must not be held up by many subscribers: in a cluster another thread
@@ -170,9 +270,26 @@ impl Publisher {
             // This node has encoded them itself.
             return self.receive(&batch, Millis::MAX, drop).unwrap_or_default();
         };
-        if queues.here.send(batch.len(), || Incoming::fresh(batch)).is_err() {
+        let length = batch.len();
+        let keep = || {
+            self.undelivered.fetch_add(1, Ordering::AcqRel);
+            self.handed_over.lock().push_back(batch);
+            Incoming::fresh(Messages::new())
+        };
+        if queues.here.send(length, keep).is_err() {
             self.metrics.messages_dropped.add(1);
             queues.here.note_loss(Incoming::fresh(Messages::new()));
+        }
+    }
+
+    /// Delivers what was handed over so far.
+    pub fn deliver_handed_over(&self) {
+        for _ in 0..self.undelivered.load(Ordering::Acquire) {
+            let _in_order = self.delivered.lock();
+            let Some(batch) = self.handed_over.lock().pop_front() else { return };
+            // This node has encoded them itself, and numbered none.
+            self.receive(&batch, Millis::MAX, drop).unwrap_or_default();
+            self.undelivered.fetch_sub(1, Ordering::AcqRel);
         }
     }
 
@@ -227,13 +344,12 @@ impl Publisher {
         mut count: impl FnMut(usize),
     ) -> Result<(), Malformed> {
         while !batch.is_empty() {
-            let marked = batch.strip_prefix(&[STANDALONE_ONLY]);
-            batch = marked.unwrap_or(batch);
+            let Marked { message, is_standalone_only, id } = Marked::read(&mut batch)?;
             let is_meant = |outbox: &Outbox| {
                 let client = outbox.client();
-                client.since <= published && (marked.is_none() || client.profile.lock().port.standalone)
+                client.since <= published && (!is_standalone_only || client.profile.lock().port.standalone)
             };
-            count(self.deliver_to(Message::read(&mut batch)?, is_meant));
+            count(self.once(id, || self.deliver_to(message, is_meant)));
         }
         Ok(())
     }
@@ -322,8 +438,8 @@ mod tests {
         assert_eq!(sent[0].to, To::CopiesOf(slot_of(b"news")));
         publisher.hand_over(sent[0].messages.clone());
         let outbox = subscriber(&publisher, &Clients::default(), Kind::Shard, b"news");
-        let handed_over = traffic.incoming.next(1).await.expect("a batch");
-        assert_eq!(publisher.receive(&handed_over[0].messages, Millis::MAX, drop), Ok(()));
+        traffic.incoming.next(1).await.expect("a notice");
+        publisher.deliver_handed_over();
         assert_eq!(heard(&outbox), 1);
         assert_eq!(publisher.receive(b"no messages", Millis::MAX, drop), Err(Malformed));
         let long = vec![0; MAX_MESSAGE];

@@ -17,12 +17,12 @@ use slotcast_keyspace::locked::Lookups;
 use slotcast_lua::sources::Sha;
 use slotcast_session::Session;
 use slotcast_session::entry::Entry;
-use slotcast_session::pubsub::message::Message;
 use slotcast_session::pubsub::registry::Kind;
 use slotcast_session::remedy::with_remedy;
 use slotcast_session::table::{entry_of, find, find_full};
 use slotcast_session::verdict::Verdict;
 use slotcast_shard::Shard;
+use slotcast_shard::forwarding::messages::{MessageId, Series};
 use slotcast_topology::route::{Route, route};
 use slotcast_topology::view::View;
 use slotcast_wire::args::{Args, OwnedArgs};
@@ -31,6 +31,7 @@ use slotcast_wire::slot::slot_of;
 
 use crate::server::memory::fit::Fit;
 use crate::server::push::amendments::Amendment;
+use crate::server::push::publisher::{Published, message_of};
 use crate::server::rewriting::rewritten;
 use crate::server::script::messages::{HeldMessages, Numbered};
 use crate::server::{SINGLE, Server};
@@ -41,6 +42,8 @@ pub struct Client<N, S> {
     session: S,
     /// Its request's messages, for as long as they are [postponed](Postponed).
     postponed: Mutex<HeldMessages>,
+    /// The id of the next message, if the log has copies. The requests of a batch share it, and publish in their order.
+    next_id: Option<Arc<Mutex<Option<MessageId>>>>,
 }
 
 /// A client that can wait, and go to another thread.
@@ -49,7 +52,7 @@ pub type SharedClient = Arc<Client<Arc<Server>, Arc<Session>>>;
 impl<'a> Client<&'a Server, &'a Session> {
     /// For a script that runs at once.
     pub fn borrowed(server: &'a Server, session: &'a Session) -> Self {
-        Client { server, session, postponed: Mutex::default() }
+        Client { server, session, postponed: Mutex::default(), next_id: None }
     }
 }
 
@@ -57,7 +60,28 @@ impl Client<Arc<Server>, Arc<Session>> {
     /// For scripts that run later.
     pub fn shared(server: &Arc<Server>, session: &Session) -> SharedClient {
         let session = Arc::new(session.of_script());
-        Arc::new(Client { server: server.clone(), session, postponed: Mutex::default() })
+        Arc::new(Client {
+            server: server.clone(),
+            session,
+            postponed: Mutex::default(),
+            next_id: Some(Arc::default()),
+        })
+    }
+
+    /// Numbers the messages of its scripts, and those that are held [until a commit](Postponed::until_commit).
+    pub fn number_messages(&self, series: Series) {
+        if let Some(next_id) = &self.next_id {
+            *next_id.lock() = Some(MessageId { series, nth: 0 });
+        }
+    }
+
+    fn holding(&self, held: HeldMessages) -> Self {
+        Client {
+            server: self.server.clone(),
+            session: self.session.clone(),
+            postponed: Mutex::new(held),
+            next_id: None,
+        }
     }
 }
 
@@ -67,11 +91,19 @@ pub struct Postponed(SharedClient);
 impl Postponed {
     /// For one more request of a client. `queued`: the messages of a transaction itself.
     pub fn new(client: &SharedClient, queued: Vec<Numbered>) -> Postponed {
-        Postponed(Arc::new(Client {
-            server: client.server.clone(),
-            session: client.session.clone(),
-            postponed: Mutex::new(HeldMessages::awaited(queued)),
-        }))
+        Postponed(Arc::new(client.holding(HeldMessages::awaited(queued))))
+    }
+
+    /// The same for messages that need not wait for their turn, since all before them is in their piece.
+    pub fn until_commit(client: &SharedClient, queued: Vec<Numbered>) -> Postponed {
+        let mut held = HeldMessages::awaited(queued);
+        held.is_awaited = false;
+        Postponed(Arc::new(Client { next_id: client.next_id.clone(), ..client.holding(held) }))
+    }
+
+    /// Whether the queued ones have gone out.
+    pub fn has_published(&self) -> bool {
+        !self.0.postponed.lock().published.is_empty()
     }
 
     /// Whom the request has to run for.
@@ -84,9 +116,9 @@ impl Postponed {
         &*self.0
     }
 
-    /// Leaves a transaction's messages to its connection, which has the queued ones. Returns those of its scripts.
-    pub fn take_over(&self) -> Vec<Numbered> {
-        std::mem::take(&mut *self.0.postponed.lock()).of_scripts
+    /// Leaves the messages to their connection, which sends those that have not gone out.
+    pub fn take_over(&self) -> HeldMessages {
+        std::mem::take(&mut *self.0.postponed.lock())
     }
 }
 
@@ -117,26 +149,39 @@ impl<N: Borrow<Server>, S: Borrow<Session>> Client<N, S> {
         // The lock is kept, or a script that is applied just now could overtake its own messages.
         let mut held = self.postponed.lock();
         change(&mut held);
-        for (_, message) in held.take_due() {
-            self.publish_now(message.as_args());
+        for ((_, message), is_queued) in held.take_due() {
+            match is_queued {
+                true => held.published.push(self.send(message.as_args())),
+                false => self.publish_now(message.as_args()),
+            }
         }
+    }
+
+    fn send(&self, args: Args<'_>) -> Published {
+        let id = self.next_id.as_ref().and_then(|next_id| {
+            let mut next_id = next_id.lock();
+            let id = (*next_id)?;
+            next_id.replace(MessageId { nth: id.nth.saturating_add(1), ..id })
+        });
+        self.server.borrow().publisher.publish_for(
+            message_of(args),
+            self.session.borrow().port.standalone,
+            id,
+        )
     }
 
     /// Sends a message for which no reply counts the receivers.
     pub fn publish_now(&self, args: Args<'_>) {
-        let (server, sharded) = (self.server.borrow(), args.name().eq_ignore_ascii_case(b"spublish"));
-        let (session, message) =
-            (self.session.borrow(), Message { sharded, channel: args.at(1), payload: args.at(2) });
-        // At the standalone port the script's reply waits for its messages, as that of PUBLISH does.
-        let published =
-            match session.port.standalone.then(|| server.publisher.outbox(session.client.id)).flatten() {
-                Some(outbox) => server.publisher.publish_confirmed(message).map(|(here, elsewhere)| {
-                    outbox.amendments.add(None, Amendment::Message(here, elsewhere))
-                }),
-                None => server.publisher.publish(message).map(drop),
-            };
-        if published.is_err() {
-            server.context.metrics.messages_dropped.add(1);
+        let server = self.server.borrow();
+        match self.send(args) {
+            // At the standalone port the script's reply waits for its messages, as that of PUBLISH does.
+            Ok((here, Some(elsewhere))) => {
+                if let Some(outbox) = server.publisher.outbox(self.session.borrow().client.id) {
+                    outbox.amendments.add(None, Amendment::Message(here, elsewhere));
+                }
+            }
+            Ok((_, None)) => {}
+            Err(_) => server.context.metrics.messages_dropped.add(1),
         }
     }
 

@@ -19,6 +19,7 @@ const LOOK: Duration = Duration::from_millis(50);
 impl Connection {
     /// Completes the replies in the output. If that cannot be done they are dropped, and the connection closes.
     pub(crate) async fn amend(&mut self) {
+        self.server.context.metrics.request_waits.add(1);
         let client = self.session.client.clone();
         let amended = tokio::select! {
             biased;

@@ -12,6 +12,7 @@ pub(crate) mod frames;
 mod journaled;
 mod led_shards;
 mod migrating;
+mod outcomes;
 mod pause;
 pub(crate) mod pending;
 pub(crate) mod place;

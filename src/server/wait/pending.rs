@@ -3,25 +3,18 @@
 
 use std::time::Duration;
 
-use slotcast_base::id::GroupId;
 use slotcast_base::time::Millis;
 use slotcast_command::spec::Flags;
 use slotcast_session::entry::Entry;
 use slotcast_session::table::entry_of;
 use slotcast_session::verdict::Verdict;
-use slotcast_shard::asker::PieceReply;
 use slotcast_wire::args::Args;
-use smallvec::SmallVec;
-use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use crate::server::connection::input::{Early, Input};
+use crate::server::connection::input::Input;
 use crate::server::dispatch::afar::Afar;
-use crate::server::dispatch::piece::first_request;
+use crate::server::dispatch::run::Run;
 use crate::server::dispatch::step::{Obstacle, Plan, Task};
-use crate::server::memory::budget::Charge;
-use crate::server::recorder::Sharers;
-use crate::server::script::caller::Postponed;
 
 /// The answer to a write that was proposed and may or may not take effect.
 pub const UNCERTAIN: &str =
@@ -29,45 +22,6 @@ pub const UNCERTAIN: &str =
 
 /// Replies as bytes; and of a transaction that was executed, where each ends, or `None` if a watched key had changed.
 pub type Replies = (Vec<u8>, Option<Option<Vec<usize>>>);
-
-/// Consecutive requests that are on their way through the logs, as one piece for each shard.
-#[derive(Default)]
-pub struct Run {
-    /// Each piece's shard, what brings its answer, and its requests.
-    pub pieces: SmallVec<[(GroupId, oneshot::Receiver<PieceReply>, Sharers); 1]>,
-    /// Each request's placement, its bytes and its command.
-    pub requests: SmallVec<[(Placement, usize, &'static Entry); 1]>,
-    /// The piece of each part of the requests that are split.
-    pub parts: Vec<u16>,
-    /// The messages that wait for their turn, each with the number of its script among the requests.
-    pub postponed: Vec<(usize, Postponed)>,
-    /// The bytes of all.
-    pub consumed: usize,
-    /// The memory that they may take.
-    pub charge: Option<Charge>,
-}
-
-/// Where a request of a run is executed.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Placement {
-    /// In the piece with this number.
-    Piece(u16),
-    /// It is split by slot: in these of [`Run::parts`].
-    Parts { start: u16, end: u16 },
-    /// By its connection, when its turn comes.
-    PutOff,
-}
-
-impl Run {
-    /// The piece of each part of a request.
-    pub fn pieces_of<'a>(&'a self, placement: &'a Placement) -> &'a [u16] {
-        match placement {
-            Placement::Piece(piece) => std::slice::from_ref(piece),
-            Placement::Parts { start, end } => &self.parts[usize::from(*start)..usize::from(*end)],
-            Placement::PutOff => &[],
-        }
-    }
-}
 
 /// Until when the request at hand waits, and what its waits so far have done.
 #[derive(Clone, Copy, Default)]
@@ -84,6 +38,8 @@ pub struct Deadlines {
     pub waits_since: Option<Millis>,
     /// Its connection has read on to find the end of its input.
     pub has_read_ahead: bool,
+    /// It has come back from a run, and begins no other.
+    pub goes_alone: bool,
 }
 
 /// The first request of a connection's input, while it waits.
@@ -102,10 +58,9 @@ impl Pending {
     /// Of the request at `at`, if a run has executed only some of its parts.
     #[inline]
     pub fn unfinished(input: &mut Input, at: usize) -> Option<Pending> {
-        let Early { requests, parts, .. } = input.take_unfinished(at)?;
-        let entry = entry_of(first_request(&input[at..]).0.as_args()).ok()?;
+        let (member, parts) = input.take_unfinished(at)?;
         let awaited = Awaited::Task(Task::Afar(Afar::Split(parts)));
-        Some(Pending { entry, length: requests.len(), took: None, awaited })
+        Some(Pending { entry: member.entry, length: member.bytes.len(), took: None, awaited })
     }
 }
 
@@ -170,7 +125,12 @@ impl Awaited {
         let work = Conduct { is_work: true, ..held };
         let task = match self {
             Awaited::Run(run) => {
-                return Conduct { has_begun: true, is_finished_first: !run.postponed.is_empty(), ..held };
+                let has_messages = run.is_mixed && run.members.iter().any(|member| member.messages.is_some());
+                return Conduct {
+                    has_begun: true,
+                    is_finished_first: has_messages || !run.pops.is_empty(),
+                    ..held
+                };
             }
             Awaited::Obstacle(obstacle) => return obstacle.conduct(),
             Awaited::Task(task) => task,
@@ -201,7 +161,7 @@ impl Awaited {
     #[inline]
     pub fn may_be_long_work(&self) -> bool {
         match self {
-            Awaited::Run(run) => run.requests.iter().any(|(_, _, entry)| entry.command.runs_scripts()),
+            Awaited::Run(run) => run.has_jobs,
             Awaited::Obstacle(obstacle) => matches!(obstacle, Obstacle::Script | Obstacle::Lock(_)),
             Awaited::Task(Task::Transaction(planned)) => matches!(planned.plan, Plan::Perform(..)),
             Awaited::Task(_) => false,

@@ -29,10 +29,28 @@ pub fn put_back(server: &Arc<Server>, place: &Place, reply: &[u8]) {
     if server.context.view().is_none_or(|view| view.topology.version < version::FORWARDING) {
         return place.shard.put_back(&request);
     }
-    let (server, database, serving) = (server.clone(), place.shard.keyspace.number, server.drain.serve());
+    relay_all(server, vec![(place.shard.keyspace.number, request)]);
+}
+
+/// The same for the pops of a run, each with its database and its reply. The last that was taken goes back first.
+pub fn put_back_all(server: &Arc<Server>, popped: &[(u32, OwnedArgs, &[u8])]) {
+    let requests = popped
+        .iter()
+        .rev()
+        .filter_map(|(database, pop, reply)| Some((*database, undo(pop.as_args(), reply)?)));
+    relay_all(server, requests.collect());
+}
+
+fn relay_all(server: &Arc<Server>, requests: Vec<(u32, OwnedArgs)>) {
+    let server = server.clone();
+    let serving = server.drain.serve();
     spawn(Class::Client, async move {
-        if timeout(PUT_BACK_PATIENCE, relay(&server, database, &request)).await != Ok(true) {
-            warn!("an element whose client has gone may be lost: no leader has confirmed that it is back");
+        for (database, request) in requests {
+            if timeout(PUT_BACK_PATIENCE, relay(&server, database, &request)).await != Ok(true) {
+                warn!(
+                    "an element whose client has gone may be lost: no leader has confirmed that it is back"
+                );
+            }
         }
         drop(serving);
     });

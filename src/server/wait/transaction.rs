@@ -18,10 +18,9 @@ use slotcast_wire::invalidation::write_stamp;
 use slotcast_wire::position::Position;
 use tokio::time::Instant;
 
-use crate::server::asker;
 use crate::server::connection::Connection;
 use crate::server::dispatch::logs::{reads_logs, reads_only_versions};
-use crate::server::dispatch::piece::propose_as;
+use crate::server::dispatch::piece::propose_holding;
 use crate::server::dispatch::routing::standalone::{FRESH, NO_REPLICA};
 use crate::server::dispatch::step::{Plan, Planned};
 use crate::server::push::mirrored::await_log;
@@ -123,7 +122,7 @@ impl Connection {
         messages: Option<&Postponed>,
     ) -> Option<PieceReply> {
         let length = units.len();
-        let reply = propose_as((&self.session, asker(&self.session)), shard, vec![step], units, messages);
+        let reply = propose_holding(&self.session, shard, vec![step], units, messages);
         self.await_outcome(reply, Instant::now(), length).await.and_then(Result::ok)
     }
 

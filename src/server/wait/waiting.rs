@@ -48,6 +48,7 @@ impl Connection {
     /// Waits for what a request needs, then lets the requests go on.
     pub(crate) async fn settle(&mut self, mut pending: Pending) {
         self.runnable = true;
+        self.server.context.metrics.request_waits.add(1);
         let (mark, client, conduct) =
             (self.output.len(), self.session.client.clone(), pending.awaited.conduct());
         self.deadlines.waits_since.get_or_insert(client.last_active.load(Relaxed));
@@ -59,8 +60,10 @@ impl Connection {
         let may_stop = conduct.may_be_dropped && !self.input.has_replies() && !self.recorded.is_split;
         let (unblocked, draining) = (self.unblocked(), may_stop.then(|| self.draining()));
         let begun = conduct.is_work.then(Instant::now);
-        // The parts of a split request end by themselves, and then give the connection its input back.
-        let withdrawn = (conduct.is_finished_first && !is_split).then(|| self.withdrawn());
+        // The parts of a split request end by themselves, and then give the connection its input back. Pops have to be put back.
+        let ends_by_itself =
+            is_split || matches!(&pending.awaited, Awaited::Run(run) if !run.pops.is_empty());
+        let withdrawn = (conduct.is_finished_first && !ends_by_itself).then(|| self.withdrawn());
         let deferred = tokio::select! {
             biased;
             deferred = self.wait_for(&mut pending) => deferred,
@@ -79,6 +82,7 @@ impl Connection {
         if !matches!(
             pending.awaited,
             Awaited::Run(_)
+                | Awaited::Task(Task::Afar(Afar::Split(_)))
                 | Awaited::Obstacle(Obstacle::Lease(_) | Obstacle::ReadIndex(_) | Obstacle::Lock(_))
         ) {
             // What comes next takes effect after this, which may have taken long.
@@ -87,9 +91,10 @@ impl Connection {
         match deferred {
             Deferred::Answered => {
                 self.record(&pending, mark, !is_split);
-                self.pass(&pending, pending.length, mark);
+                self.recorded.end_request(&mut self.session, pending.entry.name, (&mut self.output, mark));
+                self.pass(pending.length);
             }
-            Deferred::Ran(length) => self.pass(&pending, length, mark),
+            Deferred::Ran(length) => self.pass(length),
             Deferred::Again => self.parser = RequestParser::default(),
             Deferred::Later => self.interrupted = Some(pending),
             Deferred::Instead(awaited) => self.interrupted = Some(Pending { awaited: *awaited, ..pending }),
@@ -116,8 +121,8 @@ impl Connection {
         });
     }
 
-    /// Goes on behind so many bytes of the input, whose replies are at `mark`.
-    fn pass(&mut self, pending: &Pending, length: usize, mark: usize) {
+    /// Goes on behind so many bytes of the input, which are answered.
+    fn pass(&mut self, length: usize) {
         self.input.consume(length);
         self.delay.note_answer();
         self.runnable = !self.input.is_empty();
@@ -126,7 +131,6 @@ impl Connection {
             leader: self.deadlines.leader.filter(|_| self.input.has_replies()),
             ..Deadlines::default()
         };
-        self.recorded.end_request(&mut self.session, pending.entry.name, (&mut self.output, mark));
         self.session.show();
     }
 

@@ -9,6 +9,7 @@ use crate::argument::is_word;
 use crate::error::{CommandError, Outcome};
 use crate::iteration::scan_options::{Own, ScanOptions, cursor, slot_of_pattern, write_cursor};
 use crate::spec::{Command, Flags};
+use crate::unbatched::WALKS_ALL;
 
 /// Of commands that each node has to be asked for.
 pub const EVERY_SHARD: &[&str] = &["request_policy:all_shards", "response_policy:all_succeeded"];
@@ -23,7 +24,7 @@ pub const ROWS: &[Command] = &[
             "O(1) for every call. O(N) for a complete iteration, including enough command calls for the cursor to return back to 0. N is the number of elements inside the collection.",
             "Iterates over the key names in the database.",
         ),
-    Command::read("keys", 2, keys)
+    Command::read("keys", 2, keys).unbatched(WALKS_ALL)
         .tips(&["request_policy:all_shards", "nondeterministic_output_order"])
         .categories(&["@keyspace", "@dangerous"])
         .docs(

@@ -21,6 +21,7 @@ use crate::script::logged::run;
 use crate::script::source::{HAS_WRITES, number_of_keys};
 use crate::script::{COMPLEXITY, GROUP, KEYS, READ_KEYS, RUNS, expect_mode, kill};
 use crate::spec::{Command, Flags};
+use crate::unbatched::ADMINISTERS;
 
 const CHANGES: &[&str] = &["request_policy:all_shards", "response_policy:all_succeeded"];
 
@@ -85,11 +86,13 @@ pub const ROWS: &[Command] = &[
                     "Returns information about all libraries.",
                 ),
             Command::read("stats", 2, stats)
+                .unbatched(ADMINISTERS)
                 .without(Flags::READONLY)
                 .flags(Flags::NOSCRIPT.or(Flags::ALLOW_BUSY))
                 .tips(&["nondeterministic_output", "request_policy:all_shards", "response_policy:special"])
                 .docs(GROUP, "7.0.0", "O(1)", "Returns information about a function during execution."),
             Command::read("kill", 2, kill)
+                .unbatched(ADMINISTERS)
                 .without(Flags::READONLY)
                 .flags(Flags::NOSCRIPT.or(Flags::ALLOW_BUSY))
                 .tips(&["request_policy:all_shards", "response_policy:one_succeeded"])

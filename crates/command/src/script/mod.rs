@@ -25,6 +25,7 @@ use crate::argument::is_word;
 use crate::error::{CommandError, Outcome};
 use crate::script::logged::{eval, eval_ro, evalsha, evalsha_ro};
 use crate::spec::{Command, Find, Flags, KeySpec};
+use crate::unbatched::ADMINISTERS;
 
 /// Of all commands about scripts.
 pub(super) const GROUP: &str = "scripting";
@@ -105,6 +106,7 @@ pub const ROWS: &[Command] = &[
                 "Returns the text of a script in the script cache.",
             ),
             Command::read("kill", 2, kill)
+                .unbatched(ADMINISTERS)
                 .without(Flags::READONLY)
                 .flags(Flags::NOSCRIPT.or(Flags::ALLOW_BUSY))
                 .tips(&["request_policy:all_shards", "response_policy:one_succeeded"])

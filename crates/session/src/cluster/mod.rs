@@ -24,6 +24,7 @@ mod status;
 use slotcast_base::id::NodeId;
 use slotcast_command::error::CommandError;
 use slotcast_command::spec::Flags;
+use slotcast_command::unbatched::{ADMINISTERS, WAITS};
 use slotcast_net::bus::roster::{Connections, Direction};
 use slotcast_wire::args::Args;
 use slotcast_wire::reply::Reply;
@@ -67,7 +68,7 @@ const SUBCOMMANDS: &[Row] = &[
         .docs("cluster", "3.0.0", "O(N) where N is the total number of Cluster nodes", "Returns all nodes, one a line."),
     Row::new("info", 2, info).flags(PUBLIC).tips(VARIES)
         .docs("cluster", "3.0.0", "O(1)", "Returns whether the cluster serves all slots, and some figures."),
-    Row::new("health", 2, health).flags(PUBLIC).tips(VARIES)
+    Row::new("health", 2, health).unbatched(WAITS).flags(PUBLIC).tips(VARIES)
         .docs("cluster", "7.4.0", "O(N) where N is the total number of Cluster nodes", "Returns good, degraded or down, and sentences that say what is wrong and what to do."),
     Row::new("myid", 2, my_id).flags(PUBLIC)
         .docs("cluster", "3.0.0", "O(1)", "Returns this node's id."),
@@ -75,11 +76,11 @@ const SUBCOMMANDS: &[Row] = &[
         .docs("cluster", "7.2.0", "O(1)", "Returns the master's id: each is shown as a shard of its own."),
     Row::new("keyslot", 3, keys::slot).flags(PUBLIC)
         .docs("cluster", "3.0.0", "O(N) where N is the number of bytes in the key", "Returns a key's slot."),
-    Row::new("countkeysinslot", 3, keys::count).flags(PUBLIC)
+    Row::new("countkeysinslot", 3, keys::count).unbatched(ADMINISTERS).flags(PUBLIC)
         .docs("cluster", "3.0.0", "O(1)", "Returns how many keys of a slot this node has a copy of."),
-    Row::new("getkeysinslot", 4, keys::some).flags(PUBLIC).tips(VARIES)
+    Row::new("getkeysinslot", 4, keys::some).unbatched(ADMINISTERS).flags(PUBLIC).tips(VARIES)
         .docs("cluster", "3.0.0", "O(N) where N is the number of requested keys", "Returns some keys of a slot this node has a copy of."),
-    Row::new("slot-stats", -4, slot_stats::slot_stats).flags(PUBLIC.or(Flags::LOADING)).tips(&["nondeterministic_output", "request_policy:all_shards"])
+    Row::new("slot-stats", -4, slot_stats::slot_stats).unbatched(ADMINISTERS).flags(PUBLIC.or(Flags::LOADING)).tips(&["nondeterministic_output", "request_policy:all_shards"])
         .docs("cluster", "8.0.0", "O(N) where N is the number of slots", "Returns the keys of this node's slots, and what their requests have cost."),
     Row::new("count-failure-reports", 3, failure_reports).flags(ADMIN).tips(VARIES)
         .docs("cluster", "3.0.0", "O(1)", "Returns 1 if this node cannot reach the node, else 0."),

@@ -2,6 +2,7 @@
 
 use slotcast_command::error::CommandError;
 use slotcast_command::spec::Flags;
+use slotcast_command::unbatched::CHANGES_SESSION;
 use slotcast_wire::args::Args;
 use slotcast_wire::number::parse_i64;
 use slotcast_wire::reply::{Proto, Reply};
@@ -54,17 +55,17 @@ const SUBCOMMANDS: &[Row] = &[
         .docs("connection", "3.2.0", "O(1)", "Says whether requests are answered: ON, OFF, or SKIP the next."),
     Row::new("no-evict", 3, no_evict).flags(ADMIN)
         .docs("connection", "7.0.0", "O(1)", "Marks the connection as one not to close when memory is short."),
-    Row::new("no-touch", 3, no_touch).flags(OWN)
+    Row::new("no-touch", 3, no_touch).unbatched(CHANGES_SESSION).flags(OWN)
         .docs("connection", "7.2.0", "O(1)", "Makes the connection's reads not count as uses of keys."),
     Row::new("capa", -3, capa).flags(OWN.or(Flags::ALLOW_BUSY))
         .docs("connection", "8.0.0", "O(1)", "Says what the client is capable of."),
-    Row::new("reads", 3, reads).flags(OWN)
+    Row::new("reads", 3, reads).unbatched(CHANGES_SESSION).flags(OWN)
         .docs("connection", "8.0.0", "O(1)",
             "Says how the connection's reads know that they are current: by the leader's LEASE, or LINEARIZABLE by a quorum."),
-    Row::new("stamp", 3, stamp).flags(OWN)
+    Row::new("stamp", 3, stamp).unbatched(CHANGES_SESSION).flags(OWN)
         .docs("connection", "8.0.0", "O(1)",
             "Puts an attribute in front of replies: the position in its shard's log as of which they are true, and the key's remaining time."),
-    Row::new("tracking", -3, tracking).flags(OWN)
+    Row::new("tracking", -3, tracking).unbatched(CHANGES_SESSION).flags(OWN)
         .docs("connection", "6.0.0", "O(1). Some options may introduce additional complexity.",
             "Controls server-assisted client-side caching for the connection."),
     Row::new("trackinginfo", 2, tracking_state).flags(OWN)

@@ -3,6 +3,7 @@
 use slotcast_command::error::CommandError;
 use slotcast_command::keys::databases::database;
 use slotcast_command::spec::Flags;
+use slotcast_command::unbatched::CHANGES_SESSION;
 use slotcast_wire::args::Args;
 use slotcast_wire::number::parse_i64;
 use slotcast_wire::reply::{Proto, Reply};
@@ -31,9 +32,9 @@ const ALWAYS: Flags = Flags::LOADING.or(Flags::STALE).or(Flags::FAST);
 /// The rows of this file.
 #[rustfmt::skip] // a row reads as a row
 pub const ROWS: &[Row] = &[
-    Row::new("hello", -1, hello).flags(FIRST)
+    Row::new("hello", -1, hello).unbatched(CHANGES_SESSION).flags(FIRST)
         .docs("connection", "6.0.0", "O(1)", "Handshakes with the server."),
-    Row::new("auth", -2, auth).flags(FIRST)
+    Row::new("auth", -2, auth).unbatched(CHANGES_SESSION).flags(FIRST)
         .docs("connection", "1.0.0", "O(1)", "Authenticates the connection."),
     Row::new("ping", -1, ping).flags(Flags::FAST)
         .tips(&["request_policy:all_shards", "response_policy:all_succeeded"])
@@ -42,13 +43,13 @@ pub const ROWS: &[Row] = &[
         .docs("connection", "1.0.0", "O(1)", "Returns the given string."),
     Row::new("select", 2, select).flags(ALWAYS)
         .docs("connection", "1.0.0", "O(1)", "Changes the selected database."),
-    Row::new("reset", 1, reset).flags(FIRST).at_once()
+    Row::new("reset", 1, reset).unbatched(CHANGES_SESSION).flags(FIRST).at_once()
         .docs("connection", "6.2.0", "O(1)", "Resets the connection."),
-    Row::new("quit", -1, quit).flags(FIRST).at_once()
+    Row::new("quit", -1, quit).unbatched(CHANGES_SESSION).flags(FIRST).at_once()
         .docs("connection", "1.0.0", "O(1)", "Closes the connection."),
-    Row::new("readonly", 1, readonly).flags(ALWAYS).categories(&["@connection"])
+    Row::new("readonly", 1, readonly).unbatched(CHANGES_SESSION).flags(ALWAYS).categories(&["@connection"])
         .docs("cluster", "3.0.0", "O(1)", "Enables read-only queries for a connection to a replica."),
-    Row::new("readwrite", 1, readwrite).flags(ALWAYS).categories(&["@connection"])
+    Row::new("readwrite", 1, readwrite).unbatched(CHANGES_SESSION).flags(ALWAYS).categories(&["@connection"])
         .docs("cluster", "3.0.0", "O(1)", "Ends READONLY."),
     Row::new("asking", 1, asking).flags(Flags::FAST).categories(&["@connection"])
         .docs("cluster", "3.0.0", "O(1)", "Sent before a request that follows an -ASK redirect."),

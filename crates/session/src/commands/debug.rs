@@ -20,6 +20,7 @@ use slotcast_wire::slot::slot_of;
 use crate::Session;
 use crate::context::Context;
 use crate::row::Row;
+use crate::table::entries;
 use crate::verdict::Verdict;
 
 /// The rows of this file.
@@ -59,6 +60,7 @@ fn debug(
             context.clients.are_unfenced.store(args.at(2) == b"0", Relaxed);
             reply.ok();
         }
+        (b"unbatched", 2) => unbatched(session, context, reply),
         (b"protocol", 3) => protocol(args.at(2), reply)?,
         _ => {
             let word = String::from_utf8_lossy(args.at(1));
@@ -68,6 +70,22 @@ fn debug(
         }
     }
     Ok(Verdict::Replied)
+}
+
+/// The commands that end a write batch at this port, each followed by its reason.
+fn unbatched(session: &Session, context: &Context, reply: &mut Reply<'_>) {
+    let is_undivided =
+        session.port.standalone && context.view().is_some_and(|view| view.topology.undivided().is_some());
+    let rows = entries().iter().flat_map(|entry| match entry.subcommands {
+        [] => std::slice::from_ref(entry),
+        subcommands => subcommands,
+    });
+    let found =
+        Vec::from_iter(rows.filter_map(|entry| Some([entry.name, entry.why_unbatched(is_undivided)?])));
+    reply.array(2 * found.len());
+    for word in found.as_flattened() {
+        reply.bulk(word.as_bytes());
+    }
 }
 
 /// The same on all nodes that have copies of the same shards and have applied as much; 0 without keys.

@@ -10,6 +10,7 @@ use std::time::Duration;
 use slotcast_base::id::GroupId;
 use slotcast_command::error::CommandError;
 use slotcast_command::spec::Flags;
+use slotcast_command::unbatched::TAKES_POSITION;
 use slotcast_tracking::feed::{Feed, MAX_KEYS, SlotOwners, Wishes};
 use slotcast_tracking::slots::Slots;
 use slotcast_wire::args::Args;
@@ -31,7 +32,7 @@ use crate::verdict::Verdict;
 const OWN: Flags = Flags::NOSCRIPT.or(Flags::LOADING).or(Flags::STALE).or(Flags::NO_MULTI);
 
 /// The rows of this file.
-pub const ROWS: &[Row] = &[Row::container("invalidations", SUBCOMMANDS).docs(
+pub const ROWS: &[Row] = &[Row::container("invalidations", SUBCOMMANDS).unbatched(TAKES_POSITION).docs(
     "connection",
     "8.0.0",
     "Depends on subcommand.",

@@ -13,6 +13,7 @@ use slotcast_base::id::{GroupId, StreamId};
 use slotcast_command::error::CommandError;
 use slotcast_command::spec::Flags;
 use slotcast_command::stream::{UNBALANCED, id, interval, timeout};
+use slotcast_command::unbatched::TAKES_POSITION;
 use slotcast_raft::group::Group;
 use slotcast_topology::view::View;
 use slotcast_tracking::excerpt::Excerpt;
@@ -36,9 +37,11 @@ use crate::verdict::Verdict;
 
 /// The rows of this file, by the whole names of the commands that also read ordinary streams.
 pub const ROWS: &[Row] = &[
-    Row::new("xread", -4, read).flags(Flags::READONLY.or(Flags::BLOCKING).or(Flags::NO_MULTI)),
-    Row::new("xrange", -4, range).flags(Flags::READONLY),
-    Row::new("xinfo|stream", -3, describe).flags(Flags::READONLY),
+    Row::new("xread", -4, read)
+        .unbatched(TAKES_POSITION)
+        .flags(Flags::READONLY.or(Flags::BLOCKING).or(Flags::NO_MULTI)),
+    Row::new("xrange", -4, range).unbatched(TAKES_POSITION).flags(Flags::READONLY),
+    Row::new("xinfo|stream", -3, describe).unbatched(TAKES_POSITION).flags(Flags::READONLY),
 ];
 
 /// Changes in a reply, at most.

@@ -3,6 +3,7 @@
 
 use slotcast_command::error::CommandError;
 use slotcast_command::spec::{Flags, all_keys};
+use slotcast_command::unbatched::TAKES_POSITION;
 use slotcast_wire::args::{Args, OwnedArgs};
 use slotcast_wire::reply::Reply;
 
@@ -25,7 +26,7 @@ pub const ROWS: &[Row] = &[
         .docs("transactions", "1.2.0", "Depends on commands in the transaction", "Executes the transaction's requests as one."),
     Row::new("discard", 1, discard).flags(QUICK).at_once()
         .docs("transactions", "2.0.0", "O(N), when N is the number of queued commands", "Drops the transaction's requests."),
-    Row::new("watch", -2, watch).flags(QUICK).at_once().keys(&[all_keys("RO", 1)])
+    Row::new("watch", -2, watch).unbatched(TAKES_POSITION).flags(QUICK).at_once().keys(&[all_keys("RO", 1)])
         .docs("transactions", "2.2.0", "O(1) for every key.", "Makes EXEC depend on the keys staying as they are."),
     Row::new("unwatch", 1, unwatch).flags(QUICK)
         .docs("transactions", "2.2.0", "O(1)", "Forgets all watched keys."),

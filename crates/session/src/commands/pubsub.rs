@@ -7,6 +7,7 @@
 use slotcast_base::glob;
 use slotcast_command::error::CommandError;
 use slotcast_command::spec::{Find, Flags, KeySpec, one_key};
+use slotcast_command::unbatched::{CHANGES_SESSION, WAITS};
 use slotcast_wire::args::Args;
 use slotcast_wire::reply::Reply;
 
@@ -28,17 +29,17 @@ const SHARD_CHANNELS: &[KeySpec] =
 /// The rows of this file.
 #[rustfmt::skip] // a row reads as a row
 pub const ROWS: &[Row] = &[
-    Row::new("subscribe", -2, subscribe).flags(SUBSCRIBING)
+    Row::new("subscribe", -2, subscribe).unbatched(CHANGES_SESSION).flags(SUBSCRIBING)
         .docs("pubsub", "2.0.0", "O(N) where N is the number of channels to subscribe to.", "Listens for messages published to channels."),
-    Row::new("unsubscribe", -1, unsubscribe).flags(SUBSCRIBING)
+    Row::new("unsubscribe", -1, unsubscribe).unbatched(CHANGES_SESSION).flags(SUBSCRIBING)
         .docs("pubsub", "2.0.0", "O(N) where N is the number of channels to unsubscribe.", "Stops listening to messages posted to channels."),
-    Row::new("psubscribe", -2, psubscribe).flags(SUBSCRIBING)
+    Row::new("psubscribe", -2, psubscribe).unbatched(CHANGES_SESSION).flags(SUBSCRIBING)
         .docs("pubsub", "2.0.0", "O(N) where N is the number of patterns to subscribe to.", "Listens for messages published to channels that match one or more patterns."),
-    Row::new("punsubscribe", -1, punsubscribe).flags(SUBSCRIBING)
+    Row::new("punsubscribe", -1, punsubscribe).unbatched(CHANGES_SESSION).flags(SUBSCRIBING)
         .docs("pubsub", "2.0.0", "O(N) where N is the number of patterns to unsubscribe.", "Stops listening to messages published to channels that match one or more patterns."),
-    Row::new("ssubscribe", -2, ssubscribe).flags(SUBSCRIBING).keys(SHARD_CHANNELS)
+    Row::new("ssubscribe", -2, ssubscribe).unbatched(CHANGES_SESSION).flags(SUBSCRIBING).keys(SHARD_CHANNELS)
         .docs("pubsub", "7.0.0", "O(N) where N is the number of shard channels to subscribe to.", "Listens for messages published to shard channels."),
-    Row::new("sunsubscribe", -1, sunsubscribe).flags(SUBSCRIBING).keys(SHARD_CHANNELS)
+    Row::new("sunsubscribe", -1, sunsubscribe).unbatched(CHANGES_SESSION).flags(SUBSCRIBING).keys(SHARD_CHANNELS)
         .docs("pubsub", "7.0.0", "O(N) where N is the number of shard channels to unsubscribe.", "Stops listening to messages posted to shard channels."),
     Row::new("publish", 3, publish).flags(PUBLISHING)
         .docs("pubsub", "2.0.0", "O(N+M) where N is the number of clients subscribed to the receiving channel and M is the total number of subscribed patterns (by any client).",
@@ -51,15 +52,15 @@ pub const ROWS: &[Row] = &[
 
 #[rustfmt::skip] // a row reads as a row
 const SUBCOMMANDS: &[Row] = &[
-    Row::new("channels", -2, channels).flags(ALWAYS)
+    Row::new("channels", -2, channels).unbatched(WAITS).flags(ALWAYS)
         .docs("pubsub", "2.8.0", "O(N) where N is the number of active channels, and assuming constant time pattern matching (relatively short channels and patterns)", "Returns the channels with subscribers on this node."),
-    Row::new("numsub", -2, numsub).flags(ALWAYS)
+    Row::new("numsub", -2, numsub).unbatched(WAITS).flags(ALWAYS)
         .docs("pubsub", "2.8.0", "O(N) for the NUMSUB subcommand, where N is the number of requested channels", "Returns how many on this node subscribe to channels."),
-    Row::new("numpat", 2, numpat).flags(ALWAYS)
+    Row::new("numpat", 2, numpat).unbatched(WAITS).flags(ALWAYS)
         .docs("pubsub", "2.8.0", "O(1)", "Returns how many patterns have subscribers on this node."),
-    Row::new("shardchannels", -2, shard_channels).flags(ALWAYS)
+    Row::new("shardchannels", -2, shard_channels).unbatched(WAITS).flags(ALWAYS)
         .docs("pubsub", "7.0.0", "O(N) where N is the number of active shard channels, and assuming constant time pattern matching (relatively short shard channels).", "Returns the shard channels with subscribers on this node."),
-    Row::new("shardnumsub", -2, shard_numsub).flags(ALWAYS)
+    Row::new("shardnumsub", -2, shard_numsub).unbatched(WAITS).flags(ALWAYS)
         .docs("pubsub", "7.0.0", "O(N) for the SHARDNUMSUB subcommand, where N is the number of requested shard channels", "Returns how many on this node subscribe to shard channels."),
 ];
 

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use slotcast_command::error::CommandError;
 use slotcast_command::spec::{Find, Flags, KeySpec};
+use slotcast_command::unbatched::{ADMINISTERS, WAITS};
 use slotcast_config::setting::Durability;
 use slotcast_config::shutdown::AtEnd;
 use slotcast_wire::args::Args;
@@ -42,10 +43,10 @@ pub const ROWS: &[Row] = &[
         .docs("server", "2.8.12", "O(1)", "Returns the node's role, master, and the nodes that hold copies of what it leads."),
     Row::new("lolwut", -1, lolwut).flags(Flags::READONLY.or(Flags::FAST))
         .docs("server", "5.0.0", "", "Returns slotcast's version."),
-    Row::new("wait", 3, wait).categories(&["@connection"])
+    Row::new("wait", 3, wait).unbatched(WAITS).categories(&["@connection"])
         .tips(&["request_policy:all_shards", "response_policy:agg_min"])
         .docs("generic", "3.0.0", "O(1)", "Waits until as many replicas hold the connection's writes; returns how many do."),
-    Row::new("waitaof", 4, waitaof).categories(&["@connection"])
+    Row::new("waitaof", 4, waitaof).unbatched(WAITS).categories(&["@connection"])
         .tips(&["request_policy:all_shards", "response_policy:agg_min"])
         .docs("generic", "7.2.0", "O(1)", "Waits until the connection's writes are on this node's disk and on as many replicas' disks; returns on how many they are."),
     Row::container("memory", MEMORY)
@@ -55,7 +56,7 @@ pub const ROWS: &[Row] = &[
     Row::container("module", MODULE)
         .refuses(&[Refused { names: &["load", "loadex", "unload"], why: "JSON and Bloom filters are built in, and no module can be loaded" }])
         .docs("server", "4.0.0", "Depends on subcommand.", "A container for commands about modules."),
-    Row::new("migrate", -6, migrate).flags(Flags::WRITE.or(Flags::MOVABLEKEYS)).keys(&[MIGRATED])
+    Row::new("migrate", -6, migrate).unbatched(WAITS).flags(Flags::WRITE.or(Flags::MOVABLEKEYS)).keys(&[MIGRATED])
         .categories(&["@keyspace", "@dangerous"]).tips(&["nondeterministic_output"])
         .docs("generic", "2.6.0", "O(N) for each key, to write its value here and to read it there.",
             "Moves keys to another server, each as a whole."),
@@ -74,11 +75,11 @@ const FIGURES: &[&str] = &["nondeterministic_output", "request_policy:all_shards
 
 #[rustfmt::skip] // a row reads as a row
 const MEMORY: &[Row] = &[
-    Row::new("stats", 2, memory_statistics).tips(FIGURES)
+    Row::new("stats", 2, memory_statistics).unbatched(ADMINISTERS).tips(FIGURES)
         .docs("server", "4.0.0", "O(1)", "Returns figures about the keys' memory."),
-    Row::new("doctor", 2, memory_report).tips(FIGURES)
+    Row::new("doctor", 2, memory_report).unbatched(ADMINISTERS).tips(FIGURES)
         .docs("server", "4.0.0", "O(1)", "Says in words how memory stands."),
-    Row::new("purge", 2, purge).tips(&["request_policy:all_shards", "response_policy:all_succeeded"])
+    Row::new("purge", 2, purge).unbatched(ADMINISTERS).tips(&["request_policy:all_shards", "response_policy:all_succeeded"])
         .docs("server", "4.0.0", "O(1)", "Returns free pages to the system at once."),
 ];
 

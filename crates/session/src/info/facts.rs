@@ -97,6 +97,7 @@ pub struct Facts {
     pub defrag_current_millis: u64,
     pub defrag_effort: u64,
     pub early_fills: u64,
+    pub request_waits: u64,
     pub error_replies: u64,
     pub output_limit_disconnections: u64,
     pub dropped_messages: u64,
@@ -262,6 +263,7 @@ impl Facts {
         self.stages = slotcast_event_loop::stage::times();
         self.evicted_clients = metrics.evicted_clients.count();
         self.early_fills = metrics.early_fills.count();
+        self.request_waits = metrics.request_waits.count();
         self.error_replies = metrics.error_replies.count();
         self.dropped_messages = metrics.messages_dropped.count();
         self.output_limit_disconnections = metrics.output_limit_disconnections.count();

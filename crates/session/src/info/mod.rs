@@ -11,6 +11,7 @@ pub mod vitals;
 
 use slotcast_command::error::CommandError;
 use slotcast_command::spec::Flags;
+use slotcast_command::unbatched::ADMINISTERS;
 use slotcast_wire::args::Args;
 use slotcast_wire::reply::Reply;
 
@@ -24,6 +25,7 @@ use crate::verdict::Verdict;
 
 /// The rows of this room.
 pub const ROWS: &[Row] = &[Row::new("info", -1, info)
+    .unbatched(ADMINISTERS)
     .flags(Flags::LOADING.or(Flags::STALE))
     .categories(&["@dangerous"])
     .tips(&["nondeterministic_output", "request_policy:all_shards", "response_policy:special"])

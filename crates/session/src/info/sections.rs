@@ -186,6 +186,7 @@ fn stats(facts: &Facts) -> Vec<(String, String)> {
         "client_output_buffer_limit_disconnections": facts.output_limit_disconnections,
         "total_error_replies": facts.error_replies,
         "early_fills": facts.early_fills,
+        "total_request_waits": facts.request_waits,
         "eventloop_threads": facts.event_loop.width,
         "eventloop_stalls": facts.event_loop.stalls,
     }

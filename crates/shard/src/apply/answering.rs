@@ -7,18 +7,19 @@ use slotcast_command::reply_limit::share_limit;
 use slotcast_command::table;
 use slotcast_keyspace::locked::Needs;
 use slotcast_wire::args::Args;
-use slotcast_wire::reply::Reply;
+use slotcast_wire::reply::{Proto, Reply};
 
 use crate::apply::entry::Entry;
 use crate::apply::machine::ShardMachine;
 use crate::asker::{Asker, Occasion, PieceReply, RELAYED};
 use crate::blocking::waiters::Waiter;
+use crate::forwarding::answered::publish;
 use crate::forwarding::kept::MAX_SPARE;
-use crate::forwarding::outbound::publish;
 use crate::log::mailbox::ReturnAddress;
 use crate::log::piece::{Piece, PieceStep};
 use crate::log::proposal::Unit;
 use crate::reply_size::BATCH_REPLY_BYTES;
+use crate::script::job::Performed;
 use crate::script::renewal::lapses_between;
 use crate::stopwatch::Stopwatch;
 
@@ -27,14 +28,15 @@ const SHORT_REPLY: usize = 8;
 
 impl ShardMachine {
     /// Executes a piece; whom to answer, and what.
-    pub(super) fn piece(&self, piece: Piece, entry: &mut Entry<'_>) -> (ReturnAddress, PieceReply) {
+    pub(super) fn piece(&self, mut piece: Piece, entry: &mut Entry<'_>) -> (ReturnAddress, PieceReply) {
         let mut bytes = Vec::with_capacity(SHORT_REPLY * piece.steps.len());
         let asker = piece.asker;
         let (mut transaction, mut refused, mut answered) = (None, Vec::new(), 0);
         let (count, reads_from) = (piece.steps.len(), piece.last_reads());
         let most = if !entry.here && asker.author == Some(RELAYED) { MAX_SPARE } else { usize::MAX };
         entry.stopwatch = asker.author.map(|_| Stopwatch::start()).unwrap_or_default();
-        for step in piece.steps {
+        for step in std::mem::take(&mut piece.steps) {
+            let (asker, database) = piece.setting_of(answered);
             let (mark, is_write) = (bytes.len(), !matches!(step, PieceStep::Read(_)));
             let mut reply = Reply::new(&mut bytes, piece.proto);
             match step {
@@ -47,7 +49,7 @@ impl ShardMachine {
                     break;
                 }
                 PieceStep::Logged | PieceStep::Condition(_) => {
-                    transaction = self.unit(entry, asker, &mut reply).or(transaction)
+                    transaction = self.step(entry, asker, &mut reply).or(transaction)
                 }
                 PieceStep::Fills(count) => self.fills(count, entry, &mut reply),
                 PieceStep::Awaited(waiter) => {
@@ -56,7 +58,7 @@ impl ShardMachine {
                     }
                 }
                 PieceStep::Read(args) => {
-                    let read = (args.as_args(), piece.database);
+                    let read = (args.as_args(), database);
                     let can_wait = answered >= reads_from || entry.left == Some(0);
                     if can_wait && self.may_be_renewed(read, entry) {
                         break;
@@ -64,30 +66,28 @@ impl ShardMachine {
                     self.read(read, entry, asker, &mut reply);
                 }
                 PieceStep::Rehearsed(performed) => {
-                    entry.stopwatch.add(performed.answer.took);
-                    if performed.has_unit {
-                        self.unit(entry, asker, &mut reply);
-                    }
-                    self.shard.remember_all(&performed.answer.read, asker);
-                    self.shard.put_stamp(&performed.job, (asker, entry.index), &mut bytes);
-                    transaction = performed.job.answer(performed.answer, &mut bytes);
+                    transaction = self.rehearsed(*performed, entry, asker, &mut bytes).or(transaction);
                 }
                 PieceStep::Refused(slot) => entry.refused = Some(slot),
                 PieceStep::Script(job) if entry.left.is_some() => {
-                    transaction = self.unit(entry, asker, &mut reply);
+                    transaction = self.step(entry, asker, &mut reply).or(transaction);
                     publish(&*job.caller, &std::mem::take(&mut entry.messages));
                     let mut stamp = Vec::new();
-                    self.shard.database(piece.database).put_stamp(&job, (asker, entry.index), &mut stamp);
+                    self.shard.database(database).put_stamp(&job, (asker, entry.index), &mut stamp);
                     bytes.splice(mark..mark, stamp.into_iter().filter(|_| entry.refused.is_none()));
                 }
                 PieceStep::Script(_) | PieceStep::Cut => break,
             }
             share_limit(&mut Reply::new(&mut bytes, piece.proto), (0, mark), is_write);
-            refused.extend(entry.refused.take().map(|_| answered));
-            answered += 1;
-            if count > 1 && !asker.is_quick {
-                entry.stopwatch.lap();
+            // The other replicas know of no read, so a refused one holds no message back.
+            match entry.refused.take().inspect(|_| refused.push(answered)) {
+                Some(_) if is_write => piece.reply.note_refusal(answered),
+                _ => piece.reply.note_step(answered, matches!(transaction, Some(Some(_)))),
             }
+            if count > 1 && !asker.is_quick {
+                entry.stopwatch.end_step(answered);
+            }
+            answered += 1;
         }
         let times = std::mem::take(&mut entry.stopwatch).stop();
         // A condition stands at the beginning of a piece.
@@ -95,7 +95,24 @@ impl ShardMachine {
             return (piece.reply, PieceReply::NotLeader);
         }
         let reply = PieceReply::Applied { bytes, transaction, index: entry.index, refused, times };
-        (piece.reply, if answered < count { PieceReply::Partly(answered, Box::new(reply)) } else { reply })
+        (piece.reply, reply.up_to(answered, count))
+    }
+
+    /// Executes the effects of a job that has run on this node, and appends its replies.
+    fn rehearsed(
+        &self,
+        performed: Performed,
+        entry: &mut Entry<'_>,
+        asker: Asker,
+        out: &mut Vec<u8>,
+    ) -> Option<Option<Vec<usize>>> {
+        entry.stopwatch.add(performed.answer.took);
+        if performed.has_unit {
+            self.unit(entry, asker, &mut Reply::new(out, Proto::Resp2));
+        }
+        self.shard.remember_all(&performed.answer.read, asker);
+        self.shard.put_stamp(&performed.job, (asker, entry.index), out);
+        performed.job.answer(performed.answer, out)
     }
 
     /// Executes early fills, whose clients have their replies already.

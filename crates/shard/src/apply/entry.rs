@@ -4,6 +4,7 @@ use slotcast_base::time::Millis;
 use slotcast_base::version::FIRST;
 use slotcast_raft::machine::TooNew;
 
+use crate::apply::delivery::Delivery;
 use crate::apply::lookahead::Lookahead;
 use crate::asker::{Asker, Occasion, PieceReply};
 use crate::log::mailbox::ReturnAddress;
@@ -35,6 +36,8 @@ pub(crate) struct Entry<'a> {
     pub lacks_replies: bool,
     /// What the forwarded script that was answered last publishes.
     pub messages: Vec<&'a [u8]>,
+    /// Behind a tag: the batch's messages, if this replica delivers them.
+    pub delivery: Option<Box<Delivery<'a>>>,
     /// Whom to answer when all of it is applied, and what.
     pub answers: Vec<(ReturnAddress, PieceReply)>,
     /// What in it this version does not understand; nothing behind that is executed.
@@ -62,6 +65,7 @@ impl<'a> Entry<'a> {
             left: None,
             lacks_replies: false,
             messages: Vec::new(),
+            delivery: None,
             answers: Vec::new(),
             unknown,
             stopwatch: Stopwatch::default(),

@@ -1,14 +1,19 @@
 //! Applying a [forwarded](crate::forwarding) write batch: once, and with replies on the node that has sent it.
 
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use slotcast_keyspace::locked::Needs;
 use slotcast_wire::reply::{Proto, Reply};
+use tokio::time::Instant;
 
+use crate::apply::delivery::Delivery;
 use crate::apply::entry::Entry;
 use crate::apply::machine::ShardMachine;
 use crate::asker::{Asker, Occasion, PieceReply, RELAYED};
 use crate::forwarding::kept::MAX_SPARE;
+use crate::forwarding::messages::LoggedMessages;
+use crate::forwarding::outcome::NEXT_SCRIPT;
 use crate::forwarding::outcome::{Outcome, Told, read_answer};
 use crate::forwarding::span::Span;
 use crate::forwarding::tag::Tag;
@@ -16,9 +21,12 @@ use crate::log::mailbox::ReturnAddress;
 use crate::log::piece::{Piece, PieceStep};
 use crate::unit::{Resolved, is_affordable};
 
+/// A follower delivers logged messages only if it was current within this time, which outlasts a failover. So a replay delivers none.
+const CURRENT_WITHIN: Duration = Duration::from_secs(5);
+
 impl ShardMachine {
     /// Executes the units behind a tag, unless they have counted before.
-    pub(super) fn tagged(&self, entry: &mut Entry<'_>, tag: Tag) {
+    pub(super) fn tagged<'a>(&self, entry: &mut Entry<'a>, tag: Tag, messages: &'a [u8]) {
         if !self.shard.marks.lock().admit(&tag, entry.index) {
             // The scripts behind it have run as if it counted.
             if entry.is_conditional {
@@ -31,6 +39,10 @@ impl ShardMachine {
             return;
         }
         entry.left = Some(tag.units);
+        if !messages.is_empty() && (entry.here || self.was_current_lately()) {
+            entry.delivery =
+                LoggedMessages::read(messages).ok().map(|logged| Box::new(Delivery::new(logged)));
+        }
         if let Some(proto) = tag.kept {
             self.keep_replies(entry, tag, proto);
         } else if let Some(piece) = self.shard.outbound.take(&tag) {
@@ -40,9 +52,36 @@ impl ShardMachine {
         let mut nowhere = Vec::new();
         while entry.left.is_some_and(|left| left > 0) && !entry.units.is_done() {
             nowhere.clear();
-            self.unit(entry, Asker::default(), &mut Reply::new(&mut nowhere, Proto::Resp2));
+            self.step(entry, Asker::default(), &mut Reply::new(&mut nowhere, Proto::Resp2));
         }
         (entry.left, entry.refused) = (None, None);
+        entry.delivery = None;
+    }
+
+    fn was_current_lately(&self) -> bool {
+        self.shard
+            .proposer()
+            .is_some_and(|proposer| proposer.group().is_within(CURRENT_WITHIN, Instant::now()))
+    }
+
+    /// Executes a batch's next logged step, behind the messages that precede it.
+    #[inline]
+    pub(super) fn step(
+        &self,
+        entry: &mut Entry<'_>,
+        asker: Asker,
+        reply: &mut Reply<'_>,
+    ) -> Option<Option<Vec<usize>>> {
+        if let Some(delivery) = &mut entry.delivery {
+            delivery.begin_step(|id, request, lagging| {
+                self.shard.observer.deliver(entry.here, id, request, lagging)
+            });
+        }
+        let transaction = self.unit(entry, asker, reply);
+        if entry.refused.is_some() {
+            entry.delivery = None;
+        }
+        transaction
     }
 
     fn keep_replies(&self, entry: &mut Entry<'_>, tag: Tag, proto: Proto) {
@@ -114,14 +153,27 @@ impl ShardMachine {
         if has_effects {
             self.unit(entry, asker, reply);
         }
-        let author = asker.author.filter(|_| entry.refused.is_none())?;
-        told.read.iter().for_each(|key| self.shard.observer.remember(author, key));
+        if let Some(delivery) = &mut entry.delivery {
+            delivery.add(&told.messages);
+        }
+        let author = asker.author?;
+        if entry.refused.is_none() {
+            entry.messages.extend(told.messages);
+        }
+        if author == RELAYED {
+            entry.messages.push(NEXT_SCRIPT);
+        }
+        if entry.refused.is_some() {
+            return None;
+        }
+        for key in told.read.iter().filter(|_| asker.tracking) {
+            self.shard.observer.remember(author, key);
+        }
         if author == RELAYED && asker.stamped && told.transaction.is_none() {
             // The log does not name the script's keys, so the stamp promises them no time to live.
             reply.raw(&self.shard.stamp_of(entry.index, 0));
         }
         reply.raw(told.bytes);
-        entry.messages.extend(told.messages);
         told.transaction
     }
 }

@@ -1,6 +1,7 @@
 //! The shard's state machine: committed entries and snapshots into the keyspace.
 
 mod answering;
+mod delivery;
 pub(crate) mod entry;
 mod forwarded;
 pub(crate) mod lookahead;

@@ -96,10 +96,10 @@ impl ShardMachine {
     }
 
     /// Executes a unit that has no reply.
-    fn unanswered(
+    fn unanswered<'a>(
         &self,
-        entry: &mut Entry<'_>,
-        unit: &Unit<'_>,
+        entry: &mut Entry<'a>,
+        unit: &Unit<'a>,
         (selection, occasion): (Selection, Occasion),
     ) {
         let at = (selection.database, occasion);
@@ -156,12 +156,12 @@ impl ShardMachine {
                 );
                 entry.stopwatch = stopwatch;
             }
-            Unit::Tag(tag) if entry.left.is_none() => self.tagged(entry, *tag),
+            Unit::Tag(tag, messages) if entry.left.is_none() => self.tagged(entry, *tag, messages),
             Unit::Request(_)
             | Unit::Transaction { .. }
             | Unit::Permit(_)
             | Unit::Selection(_)
-            | Unit::Tag(_)
+            | Unit::Tag(..)
             | Unit::Answer(_) => entry.stop_at("an unknown kind of entry".into()),
         }
     }

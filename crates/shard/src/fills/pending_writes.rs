@@ -115,7 +115,7 @@ fn keys_of(units: &[u8]) -> Option<Keys> {
             }
             // A full cache always has removals under way. They leave an absent key absent.
             Unit::Expire(_) | Unit::Evict(_) | Unit::EvictUnchanged(_) | Unit::EvictUpTo(_) => {}
-            Unit::Selection(_) | Unit::Tag(_) => {}
+            Unit::Selection(_) | Unit::Tag(..) => {}
             _ => return None,
         }
     }

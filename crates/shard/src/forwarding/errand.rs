@@ -88,6 +88,8 @@ pub struct Write<'a> {
     pub units: &'a [u8],
     /// The others, with their places among the steps.
     pub scripts: Vec<(u32, Script<'a>)>,
+    /// Its [logged messages](crate::forwarding::messages), or nothing.
+    pub messages: &'a [u8],
 }
 
 /// A [`Job`] without what its node adds.
@@ -164,7 +166,7 @@ impl<'a> Errand<'a> {
         let numbers =
             |out: &mut Vec<u8>, numbers: &[u64]| numbers.iter().for_each(|number| put_short(out, *number));
         match self {
-            Errand::Write(Write { tag, proto, is_tracked, may_fail, user, units, scripts }) => {
+            Errand::Write(Write { tag, proto, is_tracked, may_fail, user, units, scripts, messages }) => {
                 out.push(0);
                 out.extend(tag.bytes());
                 out.extend([*proto == Proto::Resp3, *is_tracked, *may_fail].map(u8::from));
@@ -173,6 +175,7 @@ impl<'a> Errand<'a> {
                     put_short(out, (*place).into());
                     script.put(out);
                 });
+                out.extend_from_slice(messages);
             }
             Errand::Index => out.push(1),
             Errand::Read { proto, is_stamped, database, slots, requests } => {
@@ -235,6 +238,7 @@ impl<'a> Errand<'a> {
                 user: read_short_bytes(from)?,
                 units: read_short_bytes(from)?,
                 scripts: read_list(from, |from| Ok((read_number(from)?, Script::read(from)?)))?,
+                messages: std::mem::take(from),
             }),
             [1] => Errand::Index,
             [kind @ (2 | 9)] => Errand::Read {
@@ -301,6 +305,7 @@ mod tests {
                 user: b"u",
                 units: b"units",
                 scripts,
+                messages: b"messages",
             }),
             Errand::Index,
             Errand::Read {

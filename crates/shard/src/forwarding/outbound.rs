@@ -14,15 +14,14 @@ use parking_lot::Mutex;
 use slotcast_base::id::GroupId;
 use slotcast_base::version;
 use slotcast_command::script::caller::Caller;
-use slotcast_command::script::tally::Tally;
-use slotcast_wire::request::{Limits, Parsed, Request, RequestParser};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
 use crate::asker::{Asker, PieceReply};
+use crate::forwarding::answered::answered;
 use crate::forwarding::errand::{Errand, Script, TAG, Write};
 use crate::forwarding::fetching::Fetching;
-use crate::forwarding::outcome::{NEXT_REQUEST, Outcome, TALLY, Told};
+use crate::forwarding::outcome::Outcome;
 use crate::forwarding::tag::{Marks, QUESTIONS, Tag};
 use crate::log::mailbox::{ReturnAddress, send_all};
 use crate::log::piece::{Piece, PieceStep, outcome_timeout};
@@ -126,6 +125,7 @@ impl Open {
             user: &[],
             units: &[],
             scripts: Vec::new(),
+            messages: &[],
         };
         self.withdrawn = Some(self.length());
         self.bytes = Errand::Write(bare).bytes(shard).into();
@@ -134,9 +134,10 @@ impl Open {
 
     /// The memory that it would hold as a late write; `None`: it cannot publish.
     fn bytes_if_late(&self) -> Option<usize> {
-        let caller =
-            self.piece.reply.caller.as_ref().or(self.piece.scripts().next().map(|job| &job.caller))?;
-        Some(self.length() + caller.postponed_bytes() + LATE_OVERHEAD)
+        let held = &self.piece.reply.held;
+        let may_publish = !held.is_empty() || self.piece.scripts().next().is_some();
+        let messages = held.iter().map(|held| held.caller.postponed_bytes()).sum::<usize>();
+        may_publish.then(|| self.length() + messages + LATE_OVERHEAD)
     }
 
     /// Has it sent again after a pause. That grows for a late write, whose leader may be queueing each copy for a disk.
@@ -180,14 +181,19 @@ impl Outbound {
     }
 
     /// Whether these steps are one.
-    pub fn is_query(&self, steps: &[PieceStep], asker: Asker) -> bool {
-        let [PieceStep::Script(job)] = steps else { return false };
-        self.sends_queries(asker) && !job.requests.iter().any(|(command, _)| command.is_write())
+    fn is_query(&self, steps: &[PieceStep], asker: Asker) -> bool {
+        steps.iter().all(|step| matches!(step, PieceStep::Script(job) if job.only_reads()))
+            && self.sends_queries(asker)
     }
 
     /// Takes a piece and the bytes of its logged units. One that is relayed has only reads, or none: no replica here could execute
     /// them between its writes.
     pub fn submit(&self, piece: Piece, units: Vec<u8>) {
+        self.submit_with_messages(piece, units, &[]);
+    }
+
+    /// The same with the bytes of its [logged messages](crate::forwarding::messages), if it has any.
+    pub fn submit_with_messages(&self, piece: Piece, units: Vec<u8>, messages: &[u8]) {
         let reads = piece
             .steps
             .iter()
@@ -215,6 +221,7 @@ impl Outbound {
             may_fail: piece.asker.author.is_some() && !matches!(piece.steps[..], [PieceStep::Awaited(_)]),
             user: piece.scripts().next().map_or(&[], |job| job.caller.user()),
             units: &units,
+            messages,
             scripts: (0..)
                 .zip(sent)
                 .filter_map(|(place, step)| {
@@ -477,44 +484,6 @@ impl Outbound {
             .into_iter()
             .filter(|(number, errand)| *number >= QUESTIONS || !errand.was_sent);
         send_all(certain.map(|(_, errand)| (errand.piece.reply, PieceReply::NotLeader)));
-    }
-}
-
-/// What a connection is told of an outcome; `None`: nobody knows.
-fn answered(piece: Piece, outcome: Outcome<'_>) -> Option<(ReturnAddress, PieceReply)> {
-    let reply = match outcome {
-        Outcome::Done { index, reached, refused, told: Told { bytes, transaction, messages, .. } } => {
-            piece.scripts().take(1).for_each(|job| publish(&*job.caller, &messages));
-            let applied =
-                PieceReply::Applied { bytes: bytes.to_vec(), transaction, index, refused, times: None };
-            if reached < piece.steps.len() { PieceReply::Partly(reached, Box::new(applied)) } else { applied }
-        }
-        Outcome::Ran { told: Told { bytes, transaction, messages, .. }, took } => {
-            piece.scripts().take(1).for_each(|job| publish(&*job.caller, &messages));
-            let (bytes, times) = (bytes.to_vec(), Some(took.into()));
-            PieceReply::Applied { bytes, transaction, index: 0, refused: Vec::new(), times }
-        }
-        Outcome::Gone => PieceReply::NotLeader,
-        _ => return None,
-    };
-    Some((piece.reply, reply))
-}
-
-/// Carries out a forwarded script's PUBLISH requests, and counts its calls.
-pub(crate) fn publish(caller: &dyn Caller, messages: &[&[u8]]) {
-    let mut request = Request::default();
-    let mut nth = 0;
-    for message in messages {
-        if *message == NEXT_REQUEST {
-            nth += 1;
-        } else if let [TALLY, tally @ ..] = message {
-            // Nothing but statistics depends on it.
-            let _ = Tally::report_sent(tally, caller);
-        } else if let Ok(Parsed::Request(_)) =
-            RequestParser::default().parse(message, &Limits::TRUSTED, &mut request)
-        {
-            caller.publish(nth, request.args(message));
-        }
     }
 }
 

@@ -12,6 +12,9 @@ pub const TALLY: u8 = 0;
 /// Among [`Told::messages`]: those behind it belong to the transaction's next request. Senders before version 8 skip it.
 pub const NEXT_REQUEST: &[u8] = b"";
 
+/// Among [`Told::messages`]: those behind it belong to the batch's next job. Senders before version 8 skip it.
+pub const NEXT_SCRIPT: &[u8] = &[1];
+
 /// Replies, and what goes with them.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Told<'a> {
@@ -84,7 +87,8 @@ pub enum Outcome<'a> {
         /// What the others have said.
         told: Told<'a>,
     },
-    /// The answer to a [query](crate::forwarding::tag::Tag::is_query) that has run: what the log would have told.
+    /// The answer to a [query](crate::forwarding::tag::Tag::is_query) that has run: what the log would have told. It is for
+    /// one job more than it has [`NEXT_SCRIPT`]s.
     Ran {
         /// Its replies, and what is left to its sender.
         told: Told<'a>,

@@ -1,5 +1,6 @@
 //! How a write batch's replies come back to its connection.
 
+use std::collections::VecDeque;
 use std::fmt;
 use std::sync::Arc;
 
@@ -11,15 +12,25 @@ use crate::asker::PieceReply;
 /// Where a piece's answer goes.
 pub struct ReturnAddress {
     connection: Option<oneshot::Sender<PieceReply>>,
-    /// Holds the messages of the piece's transaction, which go out whether or not the connection still waits.
-    pub caller: Option<Arc<dyn Caller + Send + Sync>>,
+    /// The piece's messages in their order. They go out whether or not the connection still waits.
+    pub held: VecDeque<Hold>,
+}
+
+/// Messages that wait for a step of their piece.
+pub struct Hold {
+    /// The step's number.
+    pub step: usize,
+    /// The step is a transaction that has queued them. Otherwise they follow it, whatever its reply is.
+    pub is_inside: bool,
+    /// Who has them.
+    pub caller: Arc<dyn Caller + Send + Sync>,
 }
 
 impl ReturnAddress {
     /// A new one, and what gets the answer.
     pub fn here() -> (ReturnAddress, oneshot::Receiver<PieceReply>) {
         let (connection, answer) = oneshot::channel();
-        (ReturnAddress { connection: Some(connection), caller: None }, answer)
+        (ReturnAddress { connection: Some(connection), held: VecDeque::new() }, answer)
     }
 
     /// Whether nobody waits any more.
@@ -32,13 +43,25 @@ impl ReturnAddress {
         self.connection = None;
     }
 
+    /// A step has its reply, and `has_committed` if it is a transaction that has executed. Lets its messages go.
+    #[inline]
+    pub fn note_step(&mut self, step: usize, has_committed: bool) {
+        while self.held.front().is_some_and(|hold| hold.step == step)
+            && let Some(hold) = self.held.pop_front()
+        {
+            if has_committed || !hold.is_inside {
+                hold.caller.note_commit();
+            }
+        }
+    }
+
+    /// A step is refused. The messages that merely follow it are left to the connection, which repeats it first.
+    pub fn note_refusal(&mut self, step: usize) {
+        self.held.retain(|hold| hold.is_inside && hold.step > step);
+    }
+
     /// Answers, if anybody still waits.
     pub fn send(self, answer: PieceReply) {
-        if let (Some(caller), PieceReply::Applied { transaction: Some(Some(_)), .. }) =
-            (&self.caller, &answer)
-        {
-            caller.note_commit();
-        }
         if let Some(connection) = self.connection {
             let _ = connection.send(answer);
         }

@@ -46,7 +46,7 @@ pub enum PieceStep {
     Read(OwnedArgs),
     /// The entry's next unit, which is the request of somebody who has waited for an element.
     Awaited(Arc<Waiter>),
-    /// A script, which has no unit yet. Before its entry is proposed it becomes one of the next three.
+    /// A script or another job, which has no unit yet. Before its entry is proposed it becomes one of the next three.
     Script(Box<Job>),
     /// It has run; the entry's next unit has its effects, if it has any.
     Rehearsed(Box<Performed>),
@@ -54,6 +54,17 @@ pub enum PieceStep {
     Refused(u16),
     /// Neither it nor anything behind it is executed.
     Cut,
+}
+
+/// What SELECT or CLIENT CACHING has changed between the steps of a piece.
+#[derive(Clone, Copy, Debug)]
+pub struct Switch {
+    /// The first step for which it holds.
+    pub step: usize,
+    /// In place of [`Piece::database`].
+    pub database: u32,
+    /// In place of [`Asker::tracking`].
+    pub tracking: bool,
 }
 
 /// See the module's documentation.
@@ -65,6 +76,8 @@ pub struct Piece {
     pub proto: Proto,
     /// The database of its reads.
     pub database: u32,
+    /// In the order of their steps.
+    pub switches: Vec<Switch>,
     /// What to execute.
     pub steps: Vec<PieceStep>,
     /// Where the replies go.
@@ -81,7 +94,24 @@ impl Piece {
 
     /// One of no connection.
     pub fn of(reply: ReturnAddress, steps: Vec<PieceStep>) -> Piece {
-        Piece { asker: Asker::default(), proto: Proto::Resp2, database: 0, steps, reply, guard: None }
+        Piece {
+            asker: Asker::default(),
+            proto: Proto::Resp2,
+            database: 0,
+            switches: Vec::new(),
+            steps,
+            reply,
+            guard: None,
+        }
+    }
+
+    /// For whom a step executes, and in which database it reads.
+    #[inline]
+    pub fn setting_of(&self, step: usize) -> (Asker, u32) {
+        match self.switches[..self.switches.partition_point(|switch| switch.step <= step)].last() {
+            Some(switch) => (Asker { tracking: switch.tracking, ..self.asker }, switch.database),
+            None => (self.asker, self.database),
+        }
     }
 
     /// From which step on it only reads.

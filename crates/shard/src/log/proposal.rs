@@ -16,7 +16,7 @@
 //!         | 10 | length u32 | shifts u64 | (slot u16 | version u32 | removed u32 | keys u32)*   the rest of the entry is void unless all is so
 //!         | 11 | length u32 | time u64 | seed u64 | texts u32 | key* | key*   the texts that a script has used, and the writes that it has called
 //!         | 12 | length u32 | selection       the database of the next unit (see `selection`)
-//!         | 13 | length u32 | life u64 | number u64 | floor u64 | units u32 | kept u8   so many units count once (see `forwarding/tag`)
+//!         | 13 | length u32 | life u64 | number u64 | floor u64 | units u32 | kept u8 | messages?   so many units count once (see `forwarding/`)
 //!         | 14 | length u32 | has effects u8 | told   among those: the replies of a script, before its writes (see `forwarding/outcome`)
 //!         | 15 | length u32 | unseen u64 | shifts u64   the rest of the entry is void if one from `unseen` on precedes it (see `condition`)
 //!         | 17 | length u32                   all absent keys get another version (see `fills/fence`)
@@ -143,8 +143,8 @@ pub enum Unit<'a> {
     Effects(Effects<'a>),
     /// The database of the next unit.
     Selection(Selection),
-    /// The next units are a forwarded write batch.
-    Tag(Tag),
+    /// The next units are a forwarded write batch, with these [logged messages](crate::forwarding::messages) or none.
+    Tag(Tag, &'a [u8]),
     /// What its sender is to answer for one step: see [`read_answer`](crate::forwarding::outcome::read_answer).
     Answer(&'a [u8]),
 }
@@ -215,7 +215,15 @@ pub fn put_selection(selection: Selection, out: &mut Vec<u8>) {
 
 /// Appends a tag.
 pub fn put_tag(tag: &Tag, out: &mut Vec<u8>) {
-    put_unit(TAG, out, |out| out.extend(tag.bytes()));
+    put_tag_with_messages(tag, &[], out);
+}
+
+/// Appends a tag and the logged messages of its batch.
+pub fn put_tag_with_messages(tag: &Tag, messages: &[u8], out: &mut Vec<u8>) {
+    put_unit(TAG, out, |out| {
+        out.extend(tag.bytes());
+        out.extend_from_slice(messages);
+    });
 }
 
 /// Appends what a sender is to answer, and whether the next unit has the effects that go with it.
@@ -342,7 +350,7 @@ pub fn put(unit: &Unit<'_>, out: &mut Vec<u8>) {
         Unit::Follows { unseen, shifts } => put_follows(*unseen, *shifts, out),
         Unit::Effects(effects) => put_effects(effects, out),
         Unit::Selection(selection) => put_unit(SELECTION, out, |out| out.extend(selection.bytes())),
-        Unit::Tag(tag) => put_tag(tag, out),
+        Unit::Tag(tag, messages) => put_tag_with_messages(tag, messages, out),
         Unit::Answer(body) => put_unit(ANSWER, out, |out| out.extend_from_slice(body)),
         Unit::Transfer(step) => put_unit(VITAL_TRANSFER, out, |out| out.extend_from_slice(step)),
     }
@@ -494,7 +502,7 @@ fn read_unit<'a>(from: &mut &'a [u8]) -> Result<Unit<'a>, Malformed> {
             Ok(Unit::Effects(Effects { now, seed, texts, requests: body }))
         }
         SELECTION if understood() >= version::FORWARDING => Selection::read(body).map(Unit::Selection),
-        TAG if understood() >= version::FORWARDING => Tag::read(&mut body).map(Unit::Tag),
+        TAG if understood() >= version::FORWARDING => Ok(Unit::Tag(Tag::read(&mut body)?, body)),
         ANSWER if understood() >= version::FORWARDING => Ok(Unit::Answer(body)),
         TRANSFER | VITAL_TRANSFER => Ok(Unit::Transfer(body)),
         _ => Err(Malformed),

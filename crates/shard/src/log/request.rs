@@ -3,6 +3,7 @@
 use slotcast_base::version::understood;
 use slotcast_command::spec::Command;
 use slotcast_command::table;
+use slotcast_wire::args::Args;
 use slotcast_wire::request::{Limits, Parsed, Request, RequestParser};
 
 /// Parses a request's RESP bytes as they stand in an entry, and finds its row; `None`: a newer version wrote it.
@@ -11,6 +12,14 @@ pub fn parse_logged(encoded: &[u8], request: &mut Request) -> Option<&'static Co
         return None;
     };
     table::row_of(request.args(encoded)).filter(|command| command.version <= understood())
+}
+
+/// Shows the arguments of such a request, whatever its command.
+pub fn with_args(encoded: &[u8], look: impl FnOnce(Args<'_>)) {
+    let mut request = Request::default();
+    if let Ok(Parsed::Request(_)) = RequestParser::default().parse(encoded, &Limits::TRUSTED, &mut request) {
+        look(request.args(encoded));
+    }
 }
 
 /// Whether such a request [may allocate](Command::may_allocate). Only its name is read, which is on its third line.

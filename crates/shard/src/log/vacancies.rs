@@ -110,7 +110,7 @@ impl WriteSet {
                 Unit::Follows { .. } | Unit::Unchanged { .. } => self.is_rehearsed = true,
                 // They leave an absent key as it is.
                 Unit::Expire(_) | Unit::Evict(_) | Unit::EvictUnchanged(_) | Unit::EvictUpTo(_) => {}
-                Unit::Tag(_) | Unit::Answer(_) => {}
+                Unit::Tag(..) | Unit::Answer(_) => {}
                 _ => return None,
             }
         }

@@ -1,4 +1,6 @@
 //! A script, or a transaction with scripts in it, that is to run later or on another thread; and what it has come to.
+//!
+//! A blocking request in a write batch is a job too, because only the leader can tell whether it has to wait. So is a read in a query.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -6,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use slotcast_command::blocking::awaited::Awaited;
 use slotcast_command::script::caller::Caller;
 use slotcast_command::script::run::{Halt, Memory, Progress, Setting, Stage, perform};
 use slotcast_command::script::tally::Tally;
@@ -47,6 +50,17 @@ pub struct Databases {
 }
 
 impl Job {
+    /// Whether none of its requests may write.
+    pub fn only_reads(&self) -> bool {
+        !self.requests.iter().any(|(command, args)| command.may_change(args.as_args()))
+    }
+
+    /// What it would wait for, if it is a blocking request. In a transaction none waits.
+    pub fn awaited(&self) -> Option<Awaited> {
+        let (command, args) = self.requests.first().filter(|_| self.watched.is_none())?;
+        Awaited::by(command, args.as_args()).ok()?
+    }
+
     /// Its watched keys with their databases.
     pub fn watches(&self) -> impl Iterator<Item = (u32, &[u8], KeyVersion)> {
         let database =

@@ -72,21 +72,25 @@ impl Shard {
     }
 
     /// Of a piece whose scripts have only read, under the lease.
-    fn answer_read(&self, piece: Piece) -> (ReturnAddress, PieceReply) {
+    fn answer_read(&self, mut piece: Piece) -> (ReturnAddress, PieceReply) {
         let (mut bytes, mut transaction, index) = (Vec::new(), None, self.history.applied());
         let mut times = Times::default();
+        let count = piece.steps.len();
+        let mut reached = 0;
         for step in piece.steps {
-            if let PieceStep::Rehearsed(performed) = step {
-                times.total += performed.answer.took;
-                times.each.extend(performed.job.watched.is_none().then_some(performed.answer.took));
-                self.put_stamp(&performed.job, (piece.asker, index), &mut bytes);
-                transaction = performed.job.answer(performed.answer, &mut bytes);
-            }
+            let PieceStep::Rehearsed(performed) = step else { break };
+            times.total += performed.answer.took;
+            times
+                .each
+                .extend((count > 1 || performed.job.watched.is_none()).then_some(performed.answer.took));
+            self.put_stamp(&performed.job, (piece.asker, index), &mut bytes);
+            transaction = performed.job.answer(performed.answer, &mut bytes).or(transaction);
+            piece.reply.note_step(reached, matches!(transaction, Some(Some(_))));
+            reached += 1;
         }
-        (
-            piece.reply,
-            PieceReply::Applied { bytes, transaction, index, refused: Vec::new(), times: Some(times) },
-        )
+        let applied =
+            PieceReply::Applied { bytes, transaction, index, refused: Vec::new(), times: Some(times) };
+        (piece.reply, applied.up_to(reached, count))
     }
 }
 
@@ -130,10 +134,10 @@ impl Rehearse for Shard {
             rehearsal.is_open &= !rehearsal.is_spent();
         }
         let only_reads = |piece: &Piece| {
-            piece
-                .steps
-                .iter()
-                .all(|step| matches!(step, PieceStep::Rehearsed(performed) if !performed.has_unit))
+            piece.steps.iter().all(|step| match step {
+                PieceStep::Rehearsed(performed) => !performed.has_unit,
+                step => matches!(step, PieceStep::Cut),
+            })
         };
         if pieces.len() == 1 || pieces[1..].iter().all(only_reads) && self.is_leased(Instant::now()) {
             rehearsal.end(false);
@@ -224,11 +228,18 @@ impl Rehearsal {
         let (mut logged, mut tag) = (Units::of(units), None);
         let steps = std::mem::take(&mut piece.steps);
         piece.steps.reserve(steps.len());
+        let count = steps.len();
         for step in steps {
             let is_first = piece.steps.len() == usize::from(tag.is_some());
+            // Its connection sends such a job again by itself: to wait for its element, or as a query, whose reply no log takes.
+            let goes_back =
+                |job: &Job| job.awaited().is_some() || tag.is_some() && count > 2 && job.only_reads();
+            let may_run_aside = is_first && !matches!(&step, PieceStep::Script(job) if goes_back(job));
+            let (asker, _) = piece.setting_of(piece.steps.len());
             let step = match step {
                 PieceStep::Script(_) if !self.is_open || !is_first && self.is_spent() => PieceStep::Cut,
-                PieceStep::Script(job) => self.script(*job, (piece.asker, piece.proto), tag.is_some()),
+                PieceStep::Script(job) if self.has_to_wait(&job) => PieceStep::Cut,
+                PieceStep::Script(job) => self.script(*job, (asker, piece.proto), tag.is_some()),
                 PieceStep::Tagged(next) if !self.admits(&next) => {
                     return self.leave_out(piece, before, PieceReply::Nothing);
                 }
@@ -242,7 +253,7 @@ impl Rehearsal {
                 step => step,
             };
             let is_cut = matches!(step, PieceStep::Cut);
-            if is_cut && is_first {
+            if is_cut && may_run_aside {
                 return self.leave_out(piece, before, PieceReply::Aside);
             }
             piece.steps.push(step);
@@ -255,6 +266,24 @@ impl Rehearsal {
             self.units[at..at + Tag::LENGTH].copy_from_slice(&tag.bytes());
         }
         Some(piece)
+    }
+
+    /// Whether a job is a blocking request that finds nothing, or would take what others have waited for.
+    fn has_to_wait(&mut self, job: &Job) -> bool {
+        let Some(awaited) = job.awaited() else { return false };
+        let database = job.own_databases().last().unwrap_or(0);
+        self.draft.select(Selection { database, count: job.caller.databases() });
+        let shard = self.draft.shard.database(database);
+        let mut finds = false;
+        for key in &awaited.keys {
+            let slot = slot_of(key);
+            let is_free = shard.ownership.serves(slot) && !shard.keyspace.reserved.has(slot);
+            if !is_free || !job.only_reads() && shard.waiters.may_want(key) {
+                return true;
+            }
+            self.draft.inspect(key, &mut |locked| finds |= awaited.finds(locked, key));
+        }
+        !finds
     }
 
     /// Takes back what the entry has of a piece, and answers that.
@@ -303,7 +332,7 @@ impl Rehearsal {
                 self.follow_removals(keys.iter().map(|(key, version)| (*key, Cause::EvictionUpTo(*version))))
             }
             // An answer among the units that were sent stands for a step that is not executed.
-            Unit::Tag(_) | Unit::Answer([0, ..]) => Some(()),
+            Unit::Tag(..) | Unit::Answer([0, ..]) => Some(()),
             _ => None,
         }
     }

@@ -5,11 +5,13 @@ use std::sync::{Arc, LazyLock};
 use slotcast_base::version;
 use slotcast_command::blocking::awaited::{Awaited, longest_wait, with_last_ids};
 use slotcast_command::error::CommandError;
+use slotcast_command::spec::Flags;
 use slotcast_command::spec::{Command, Run};
 use slotcast_keyspace::Keyspace;
 use slotcast_keyspace::effect::Nobody;
 use slotcast_keyspace::locked::{Locked, Needs};
 use slotcast_session::Session;
+use slotcast_session::table::entry_of;
 use slotcast_shard::Shard;
 use slotcast_shard::blocking::waiters::Waiter;
 use slotcast_shard::unit::Resolved;
@@ -17,10 +19,48 @@ use slotcast_wire::args::Args;
 use slotcast_wire::reply::{Proto, Reply};
 
 use crate::server::asker;
+use crate::server::dispatch::piece::parse_first;
 use crate::server::dispatch::routing::Router;
 use crate::server::dispatch::step::{Obstacle, Refusal};
 use crate::server::dispatch::turn::Turn;
 use crate::server::wait::place::Place;
+
+/// Requests behind a pop among which another one is looked for.
+const CLOSE_BEHIND: usize = 16;
+
+/// Whether a blocking pop is among the first requests of `input`.
+pub fn has_pop(mut input: &[u8]) -> bool {
+    let is_pop = |args: Args<'_>| {
+        entry_of(args).is_ok_and(|entry| entry.command.flags.has(Flags::BLOCKING.or(Flags::WRITE)))
+    };
+    for _ in 0..CLOSE_BEHIND {
+        match parse_first(input, |args, length| (is_pop(args), length)) {
+            Some((false, length)) => input = &input[length..],
+            found => return found.is_some(),
+        }
+    }
+    false
+}
+
+/// Whether a pop is likely to find its element, and can be tried together with the requests behind it.
+pub fn begins_run(
+    turn: &Turn<'_>,
+    session: &Session,
+    shard: &Shard,
+    (command, args): Resolved<'_>,
+    needs: &Needs,
+) -> bool {
+    let Ok(Some(awaited)) = Awaited::by(command, args) else { return false };
+    command.is_write()
+        && turn.rules() >= version::MIXED_BATCHES
+        && !session.stamped
+        && longest_wait(args).is_ok()
+        && (shard.outbound.is_relayed || finds(&awaited, &shard.lock(needs, shard.stamp.now())))
+}
+
+fn finds(awaited: &Awaited, locked: &Locked<'_>) -> bool {
+    awaited.keys.iter().any(|key| awaited.finds(locked, key))
+}
 
 /// Takes a place in the queues of a request's keys. Returns `None` for a request that does not wait.
 pub fn queue_up(

@@ -171,12 +171,6 @@ pub fn cross_slot(turn: &Turn<'_>, session: &Session) -> Refusal {
     }
 }
 
-/// Whether the standalone port will refuse a request because there is only database 0.
-#[inline]
-pub fn lacks_databases_for(turn: &Turn<'_>, command: &Command, args: Args<'_>) -> bool {
-    is_about_databases(command, args) && turn.is_standalone() && turn.undivided().is_none()
-}
-
 /// Whether this node knows how many shards there are. One that has just started may have no topology, or an old one.
 fn knows_layout(turn: &Turn<'_>) -> bool {
     let has_shards = turn.view.as_ref().is_some_and(|view| !view.topology.shards.is_empty());

@@ -12,15 +12,16 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use slotcast_base::time::Millis;
 use slotcast_command::error::CommandError;
-use slotcast_command::needs::only_key;
+use slotcast_command::needs::needs;
 use slotcast_command::spec::Flags;
+use slotcast_keyspace::locked::Needs;
 use slotcast_session::Session;
 use slotcast_session::commands::pubsub::SUBSCRIBING;
 use slotcast_session::entry::Entry;
 use slotcast_session::rights::NO_AUTH;
 use slotcast_session::shared::outage::Outage;
+use slotcast_session::table::entry_of;
 use slotcast_wire::args::Args;
-use slotcast_wire::slot::slot_of;
 
 use crate::server::Server;
 use crate::server::dispatch::requester::Requester;
@@ -157,8 +158,8 @@ fn check_unusual_state<'a>(
     is_named_replica(client.session, context).then(|| as_named_replica(turn, client, entry, args)).flatten()
 }
 
-/// Whether a request may execute before its connection's messages have reached all nodes. With several shards a read may, since
-/// later writes do too. A relayed read may not: it would begin a write batch, and the replies before a batch must be complete.
+/// Whether a request may execute before its connection's messages have reached all nodes: one that changes nothing, and that this node
+/// answers by itself. Any other would begin a run, and the replies before a run must be complete.
 fn may_follow_message<'a>(
     turn: &Turn<'a>,
     client: &Requester<'_>,
@@ -166,12 +167,27 @@ fn may_follow_message<'a>(
     entry: &Entry,
     args: Args<'_>,
 ) -> bool {
-    let command = entry.command;
-    if entry.session.is_some() {
-        return matches!(entry.name, "publish" | "spublish");
+    let session = &*client.session;
+    let mut is_local = |entry: &Entry, args: Args<'_>| {
+        let command = entry.command;
+        if entry.session.is_some() {
+            // Replies that are turned off are not amended.
+            return entry.unbatched.is_none() && entry.name != "client|reply";
+        }
+        let slot = match needs(command, args) {
+            _ if command.is_write() || command.runs_scripts() || entry.unbatched.is_some() => return false,
+            Ok(Needs::Slot(slot)) => slot,
+            _ if turn.undivided().is_some() => 0,
+            _ => return false,
+        };
+        !router.is_relayed(turn, session, slot)
+    };
+    match entry.name {
+        "publish" | "spublish" => true,
+        _ if !client.outbox.amendments.are_messages() => false,
+        "exec" => {
+            session.transaction.requests().all(|args| entry_of(args).is_ok_and(|entry| is_local(entry, args)))
+        }
+        _ => is_local(entry, args),
     }
-    let is_plain_read = !command.is_write() && !command.runs_scripts() && !command.flags.has(Flags::BLOCKING);
-    let key = only_key(command).filter(|_| is_plain_read && turn.is_divided());
-    client.outbox.amendments.are_messages()
-        && key.is_some_and(|key| !router.is_relayed(turn, client.session, slot_of(args.at(key))))
 }
