@@ -8,7 +8,7 @@
 
 use std::ops::{Deref, Range};
 
-use crate::server::dispatch::run::{Executed, Member};
+use crate::server::dispatch::run::{Executed, Member, Placement};
 use crate::server::split::PartReplies;
 
 /// Bytes that may stay free behind a request: the next read needs no further memory.
@@ -105,6 +105,16 @@ impl Input {
         at..self.early.last().map_or(self.len(), |early| early.member.bytes.start)
     }
 
+    /// The blocking requests whose replies are kept, the last first: each one's database, its bytes and its reply.
+    pub fn popped(&self) -> impl Iterator<Item = (u32, &[u8], &[u8])> {
+        self.early.iter().filter_map(|early| match early.member.placement {
+            Placement::Pop(_, database) => {
+                Some((database, self.get(early.member.bytes.clone())?, &early.reply[..]))
+            }
+            _ => None,
+        })
+    }
+
     /// Bytes of the replies that are kept.
     pub fn replies_len(&self) -> usize {
         let of_parts = self.early.iter().flat_map(|early| &early.parts).flatten().map(Vec::len);
@@ -120,7 +130,6 @@ impl Input {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::server::dispatch::run::Placement;
 
     const PART: [u8; 10_000] = [0; 10_000];
 

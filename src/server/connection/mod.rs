@@ -235,6 +235,7 @@ impl Connection {
         {
             self.leave_queue(&mut place).await;
         }
+        self.return_elements();
         if self.refused {
             self.hear_out().await;
         }

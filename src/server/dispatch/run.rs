@@ -28,8 +28,8 @@ pub struct Run {
     pub members: SmallVec<[Member; 1]>,
     /// The piece of each part of the requests that are split.
     pub parts: Vec<u16>,
-    /// Where each blocking pop begins in the input, and its database.
-    pub pops: Vec<(usize, u32)>,
+    /// It has blocking requests, whose elements may have to be put back.
+    pub has_pops: bool,
     /// The memory that its requests may take.
     pub charges: Vec<Charge>,
     /// A piece's replies cannot be sent as they are: something stands between them, or changes them.
@@ -64,6 +64,8 @@ pub struct Member {
 pub enum Placement {
     /// In the piece with this number.
     Piece(u16),
+    /// The same for a blocking request, in this database.
+    Pop(u16, u32),
     /// It is split by slot: in these of [`Run::parts`].
     Parts { start: u16, end: u16 },
     /// It is a transaction. Its data requests, if it has any, are one step of this piece.
@@ -78,7 +80,7 @@ impl Placement {
     /// The piece of each of its parts. `parts` is [`Run::parts`].
     pub fn pieces<'a>(&'a self, parts: &'a [u16]) -> &'a [u16] {
         match self {
-            Placement::Piece(piece) => std::slice::from_ref(piece),
+            Placement::Piece(piece) | Placement::Pop(piece, _) => std::slice::from_ref(piece),
             Placement::Parts { start, end } => &parts[usize::from(*start)..usize::from(*end)],
             Placement::Transaction(piece, _) => piece.as_slice(),
             Placement::Message | Placement::Refused(_) => &[],

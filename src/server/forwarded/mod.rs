@@ -20,6 +20,7 @@ use slotcast_shard::forwarding::errand::Errand;
 use slotcast_shard::forwarding::fetching::PART_BYTES;
 use slotcast_shard::forwarding::outcome::Outcome;
 use slotcast_shard::forwarding::tag::QUESTIONS;
+use tokio::time::Instant;
 
 use crate::server::Server;
 use crate::server::forwarded::limits::{MAX_ANSWER, MAX_JOINED, SHORT_OUTCOME};
@@ -35,6 +36,13 @@ pub async fn serve(server: Arc<Server>, from: NodeId, message: Bytes) -> Bytes {
     };
     let Some(proposer) = shard.proposer() else { return Bytes::new() };
     proposer.group().hurry(from);
+    let reads_here = |errand: &Errand<'_>| match errand {
+        Errand::Write(write) => write.tag.is_query(),
+        errand => matches!(errand, Errand::Read { .. }),
+    };
+    if errands.iter().any(reads_here) {
+        server.publisher.note_relayed_read(from, Instant::now());
+    }
     let outcomes = match errands.first() {
         Some(Errand::Write(write)) if write.tag.is_query() => {
             let outcome = queries::answer(&server, &shard, (&message, write)).await;

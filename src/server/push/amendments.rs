@@ -24,7 +24,7 @@ pub enum Amendment {
 /// An amendment with its reply's place in the connection's output; `None`: the client gets no such reply.
 pub type Placed = (Option<Range<usize>>, Amendment);
 
-/// Those of one turn: of one transaction, one request, or consecutive messages, whose number the dispatcher limits.
+/// Those of one turn: of one transaction, one run, one request, or consecutive messages, whose number the dispatcher limits.
 #[derive(Default)]
 pub struct Amendments {
     open: Mutex<Vec<Placed>>,
@@ -35,14 +35,16 @@ impl Amendments {
     /// One more, behind the others.
     pub fn add(&self, place: Option<Range<usize>>, amendment: Amendment) {
         let mut open = self.open.lock();
-        let is_bare_message =
-            |(place, amendment): &Placed| place.is_none() && matches!(amendment, Amendment::Message(..));
-        let placed = (place, amendment);
-        // Messages arrive in order, so where no count is wanted the last stands for all: a script may publish any number.
-        if is_bare_message(&placed) && open.last().is_some_and(is_bare_message) {
-            open.pop();
-        }
-        open.push(placed);
+        open.push((place, amendment));
+        self.count.fetch_add(1, Ordering::Release);
+    }
+
+    /// One more for a message that has just gone out, and whose receivers no reply counts. Messages arrive in order, so it stands for
+    /// the last such one too: a script may publish any number.
+    pub fn add_uncounted(&self, confirmation: Confirmation) {
+        let mut open = self.open.lock();
+        open.pop_if(|last| matches!(last, (None, Amendment::Message(..))));
+        open.push((None, Amendment::Message(0, confirmation)));
         self.count.fetch_add(1, Ordering::Release);
     }
 

@@ -51,7 +51,8 @@ impl<T> Sender<T> {
     pub fn send(&self, len: usize, make: impl FnOnce() -> T) -> Result<(), Full> {
         let before = self.bytes.fetch_add(len, Ordering::Relaxed);
         let fits = before == 0 || before + len <= MAX_BYTES;
-        if fits && self.queue.try_send((make(), len)).is_ok() {
+        if fits && let Ok(place) = self.queue.try_reserve() {
+            place.send((make(), len));
             return Ok(());
         }
         self.bytes.fetch_sub(len, Ordering::Relaxed);

@@ -27,6 +27,7 @@ use slotcast_session::pubsub::message::Message;
 use slotcast_shard::forwarding::messages::MessageId;
 use slotcast_shard::log::request::with_args;
 use slotcast_topology::view::View;
+use tokio::time::Instant;
 
 use crate::server::push::publisher::{Messages, Publisher, STANDALONE_ONLY, To, message_of};
 
@@ -123,9 +124,10 @@ impl Notifications {
                 self.publisher.deliver_in_order(message, Some(id));
             }
             let Some(led) = view.topology.shards.get(&shard).filter(|_| here) else { return };
-            for node in
-                view.topology.nodes.keys().filter(|node| !led.copies.contains_key(node) && keeps_up(node))
-            {
+            let needs_copy = |node: &NodeId| {
+                !led.copies.contains_key(node) || self.publisher.is_relaying(*node, Instant::now)
+            };
+            for node in view.topology.nodes.keys().filter(|node| needs_copy(node) && keeps_up(node)) {
                 self.publisher.send_copy(*node, message, id);
             }
         });

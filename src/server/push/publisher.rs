@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::Shared;
@@ -25,6 +26,7 @@ use slotcast_shard::forwarding::messages::MessageId;
 use slotcast_wire::args::Args;
 use slotcast_wire::slot::slot_of;
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 
 use crate::server::push::backlog::{Receiver, Sender, backlog};
 use crate::server::push::delivered::Delivered;
@@ -40,6 +42,12 @@ pub const STANDALONE_ONLY: u8 = 2;
 
 /// In a batch, stands in front of a message's id, which is followed by the message.
 const NUMBERED: u8 = 3;
+
+/// A message waits for the notifications of so many requests. It passes a longer backlog, which would hold up its thread.
+const MAX_AHEAD: usize = 1024;
+
+/// For so long after its last relayed read a node is taken to pass over its replicas.
+const RELAYING: Duration = Duration::from_secs(5);
 
 const TOO_LONG: CommandError = CommandError::text(
     "ERR The message is too long for a cluster: at most 64 MiB are carried to the other nodes",
@@ -60,6 +68,8 @@ pub struct Publisher {
     undelivered: AtomicUsize,
     /// For each node without a replica, the last logged message that was sent there.
     last_copies: Mutex<BTreeMap<NodeId, Shared<Confirmation>>>,
+    /// When each node last had reads executed here.
+    last_reads: Mutex<BTreeMap<NodeId, Instant>>,
     /// The nodes that may still lack messages whose publishers have stopped waiting for them.
     pub lagging: Arc<Lagging>,
 }
@@ -188,6 +198,7 @@ impl Publisher {
             handed_over: Mutex::default(),
             undelivered: AtomicUsize::new(0),
             last_copies: Mutex::default(),
+            last_reads: Mutex::default(),
             lagging: Arc::default(),
         };
         (publisher, traffic)
@@ -233,7 +244,9 @@ impl Publisher {
 
     /// Delivers a message here, behind the notifications of the writes before it; returns the number of its receivers.
     pub fn deliver_in_order(&self, message: Message<'_>, id: Option<MessageId>) -> usize {
-        self.deliver_handed_over();
+        if self.undelivered.load(Ordering::Acquire) <= MAX_AHEAD {
+            self.deliver_handed_over();
+        }
         self.once(id, || self.deliver(message))
     }
 
@@ -244,7 +257,17 @@ impl Publisher {
         }
     }
 
-    /// Takes a logged message to a node that has no replica to find it in.
+    /// A node has had reads executed here.
+    pub fn note_relayed_read(&self, node: NodeId, now: Instant) {
+        self.last_reads.lock().insert(node, now);
+    }
+
+    /// Whether a node may see writes here before its own replica has them.
+    pub fn is_relaying(&self, node: NodeId, now: impl FnOnce() -> Instant) -> bool {
+        self.last_reads.lock().get(&node).is_some_and(|last| now() < *last + RELAYING)
+    }
+
+    /// Takes a logged message to a node that would not find it in a replica in time.
     pub fn send_copy(&self, node: NodeId, message: Message<'_>, id: MessageId) {
         let (receipt, confirmation) = Receipt::new();
         self.queue(Outgoing {

@@ -30,7 +30,6 @@ use slotcast_wire::reply::Reply;
 use slotcast_wire::slot::slot_of;
 
 use crate::server::memory::fit::Fit;
-use crate::server::push::amendments::Amendment;
 use crate::server::push::publisher::{Published, message_of};
 use crate::server::rewriting::rewritten;
 use crate::server::script::messages::{HeldMessages, Numbered};
@@ -175,9 +174,9 @@ impl<N: Borrow<Server>, S: Borrow<Session>> Client<N, S> {
         let server = self.server.borrow();
         match self.send(args) {
             // At the standalone port the script's reply waits for its messages, as that of PUBLISH does.
-            Ok((here, Some(elsewhere))) => {
+            Ok((_, Some(elsewhere))) => {
                 if let Some(outbox) = server.publisher.outbox(self.session.borrow().client.id) {
-                    outbox.amendments.add(None, Amendment::Message(here, elsewhere));
+                    outbox.amendments.add_uncounted(elsewhere);
                 }
             }
             Ok((_, None)) => {}

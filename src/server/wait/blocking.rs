@@ -243,7 +243,9 @@ impl Connection {
             put_back(&self.server, place, bytes);
             return Deferred::Close;
         }
-        self.note_write(place.shard.id, index);
+        if !place.is_plain_read() {
+            self.note_write(place.shard.id, index);
+        }
         self.output.extend_from_slice(bytes);
         Deferred::Answered
     }

@@ -119,7 +119,9 @@ fn complete(
     }
     let has_published = || messages.as_ref().is_some_and(Postponed::has_published);
     match placement {
-        Placement::Piece(piece) => executed.reply = outcomes[usize::from(*piece)].next_step()?.take_reply(),
+        Placement::Piece(piece) | Placement::Pop(piece, _) => {
+            executed.reply = outcomes[usize::from(*piece)].next_step()?.take_reply()
+        }
         Placement::Parts { .. } => {
             let reply_of =
                 |piece: &u16| Some(outcomes[usize::from(*piece)].next_step()?.take_reply().to_vec());

@@ -126,11 +126,7 @@ impl Awaited {
         let task = match self {
             Awaited::Run(run) => {
                 let has_messages = run.is_mixed && run.members.iter().any(|member| member.messages.is_some());
-                return Conduct {
-                    has_begun: true,
-                    is_finished_first: has_messages || !run.pops.is_empty(),
-                    ..held
-                };
+                return Conduct { has_begun: true, is_finished_first: has_messages || run.has_pops, ..held };
             }
             Awaited::Obstacle(obstacle) => return obstacle.conduct(),
             Awaited::Task(task) => task,

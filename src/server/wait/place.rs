@@ -39,6 +39,11 @@ impl Place {
         }
     }
 
+    /// Whether it has only read this node's replica, and found its entries at once.
+    pub(crate) fn is_plain_read(&self) -> bool {
+        !self.has_waited && self.ticket.is_none() && !self.waiter.request().0.is_write()
+    }
+
     /// Gives it up; false: it was asked just now, and its answer is on its way.
     pub(crate) fn leave(&self) -> bool {
         match self.ticket {

@@ -29,19 +29,14 @@ pub fn put_back(server: &Arc<Server>, place: &Place, reply: &[u8]) {
     if server.context.view().is_none_or(|view| view.topology.version < version::FORWARDING) {
         return place.shard.put_back(&request);
     }
-    relay_all(server, vec![(place.shard.keyspace.number, request)]);
+    put_back_all(server, vec![(place.shard.keyspace.number, request)]);
 }
 
-/// The same for the pops of a run, each with its database and its reply. The last that was taken goes back first.
-pub fn put_back_all(server: &Arc<Server>, popped: &[(u32, OwnedArgs, &[u8])]) {
-    let requests = popped
-        .iter()
-        .rev()
-        .filter_map(|(database, pop, reply)| Some((*database, undo(pop.as_args(), reply)?)));
-    relay_all(server, requests.collect());
-}
-
-fn relay_all(server: &Arc<Server>, requests: Vec<(u32, OwnedArgs)>) {
+/// Relays requests that put elements back, each with its database, one after the other.
+pub fn put_back_all(server: &Arc<Server>, requests: Vec<(u32, OwnedArgs)>) {
+    if requests.is_empty() {
+        return;
+    }
     let server = server.clone();
     let serving = server.drain.serve();
     spawn(Class::Client, async move {

@@ -4,6 +4,7 @@
 //! outcomes of those behind them [wait there](crate::server::connection::input), as they do behind a request that is put off.
 
 use slotcast_base::id::GroupId;
+use slotcast_command::blocking::awaited::undo;
 use slotcast_session::sampling::pace;
 use slotcast_shard::asker::PieceReply;
 use smallvec::SmallVec;
@@ -14,7 +15,7 @@ use crate::server::connection::input::Input;
 use crate::server::dispatch::Dispatch;
 use crate::server::dispatch::piece::first_request;
 use crate::server::dispatch::requester::Requester;
-use crate::server::dispatch::run::{Executed, Member, Placement, Run};
+use crate::server::dispatch::run::{Member, Placement, Run};
 use crate::server::dispatch::step::Task;
 use crate::server::wait::confirmed::Confirmed;
 use crate::server::wait::outcomes::{Outcome, in_order};
@@ -75,10 +76,10 @@ impl Connection {
             one.weight = weight;
             one.is_ordinary = is_ordinary;
         }
-        if !run.pops.is_empty() && self.returns_elements(run, &executed) {
+        self.input.keep(executed);
+        if run.has_pops && self.forfeits_elements() {
             return Deferred::Close;
         }
-        self.input.keep(executed);
         match unexecuted {
             Some(first) => self.repeat_first(run, first, goes_aside),
             None => self.conclude_first(),
@@ -107,21 +108,21 @@ impl Connection {
         }
     }
 
-    /// Puts back what a run's blocking pops have taken, if their client has gone or lost the right meanwhile. Whether it has.
-    fn returns_elements(&mut self, run: &Run, executed: &[Executed]) -> bool {
-        let popped = Vec::from_iter(run.pops.iter().filter_map(|(at, database)| {
-            let place = executed.binary_search_by_key(at, |one| one.member.bytes.start).ok()?;
-            Some((*database, first_request(&self.input[*at..]).0, &executed[place].reply[..]))
-        }));
-        let is_denied = popped
-            .iter()
-            .any(|(_, pop, _)| self.session.admit_again(&self.server.context, pop.as_args()).is_err());
-        let has_gone = is_denied
-            || !popped.is_empty() && (self.session.client.is_killed() || self.has_given_up_pop(false));
-        if has_gone {
-            put_back_all(&self.server, &popped);
-        }
-        has_gone
+    /// Whether the client of the pops that have executed has gone, or has lost the right. Their elements go back as it closes.
+    fn forfeits_elements(&mut self) -> bool {
+        let has_gone = self.session.client.is_killed() || self.has_given_up_pop(false);
+        let context = &self.server.context;
+        self.input.popped().any(|(_, pop, _)| {
+            has_gone || self.session.admit_again(context, first_request(pop).0.as_args()).is_err()
+        })
+    }
+
+    /// Puts back the elements whose replies a connection that closes has not come to.
+    pub(crate) fn return_elements(&self) {
+        let requests = self.input.popped().filter_map(|(database, pop, reply)| {
+            Some((database, undo(first_request(pop).0.as_args(), reply)?))
+        });
+        put_back_all(&self.server, requests.collect());
     }
 
     fn conclude_first(&mut self) -> Deferred {

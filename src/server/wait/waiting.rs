@@ -61,8 +61,7 @@ impl Connection {
         let (unblocked, draining) = (self.unblocked(), may_stop.then(|| self.draining()));
         let begun = conduct.is_work.then(Instant::now);
         // The parts of a split request end by themselves, and then give the connection its input back. Pops have to be put back.
-        let ends_by_itself =
-            is_split || matches!(&pending.awaited, Awaited::Run(run) if !run.pops.is_empty());
+        let ends_by_itself = is_split || matches!(&pending.awaited, Awaited::Run(run) if run.has_pops);
         let withdrawn = (conduct.is_finished_first && !ends_by_itself).then(|| self.withdrawn());
         let deferred = tokio::select! {
             biased;
@@ -79,12 +78,15 @@ impl Connection {
         if let Some(begun) = begun {
             pending.took = Some(pending.took.unwrap_or_default() + begun.elapsed());
         }
-        if !matches!(
-            pending.awaited,
-            Awaited::Run(_)
-                | Awaited::Task(Task::Afar(Afar::Split(_)))
-                | Awaited::Obstacle(Obstacle::Lease(_) | Obstacle::ReadIndex(_) | Obstacle::Lock(_))
-        ) {
+        let was_at_once = matches!((&pending.awaited, &deferred), (Awaited::Task(Task::Queue(place)), Deferred::Answered) if place.is_plain_read());
+        if !was_at_once
+            && !matches!(
+                pending.awaited,
+                Awaited::Run(_)
+                    | Awaited::Task(Task::Afar(Afar::Split(_)))
+                    | Awaited::Obstacle(Obstacle::Lease(_) | Obstacle::ReadIndex(_) | Obstacle::Lock(_))
+            )
+        {
             // What comes next takes effect after this, which may have taken long.
             self.confirmed.clear();
         }

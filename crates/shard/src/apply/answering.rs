@@ -26,6 +26,18 @@ use crate::stopwatch::Stopwatch;
 /// Bytes that most replies to writes fit in.
 const SHORT_REPLY: usize = 8;
 
+/// Replaces the step's reply at `mark` by an error if the piece's replies are too long together. A transaction gets one for each
+/// of its `requests`, since its connection counts them.
+#[inline]
+fn limit_replies(bytes: &mut Vec<u8>, mark: usize, is_write: bool, requests: Option<usize>) {
+    let length = bytes.len();
+    share_limit(&mut Reply::new(bytes, Proto::Resp2), (0, mark), is_write);
+    let error = mark..bytes.len();
+    for _ in 1..requests.filter(|_| error.end < length).unwrap_or(1) {
+        bytes.extend_from_within(error.clone());
+    }
+}
+
 impl ShardMachine {
     /// Executes a piece; whom to answer, and what.
     pub(super) fn piece(&self, mut piece: Piece, entry: &mut Entry<'_>) -> (ReturnAddress, PieceReply) {
@@ -39,6 +51,7 @@ impl ShardMachine {
             let (asker, database) = piece.setting_of(answered);
             let (mark, is_write) = (bytes.len(), !matches!(step, PieceStep::Read(_)));
             let mut reply = Reply::new(&mut bytes, piece.proto);
+            let mut ends = None;
             match step {
                 _ if entry.is_void || is_write && entry.left == Some(0) => break,
                 // Their connection executes them when it has sent these replies.
@@ -48,9 +61,7 @@ impl ShardMachine {
                     answered = count;
                     break;
                 }
-                PieceStep::Logged | PieceStep::Condition(_) => {
-                    transaction = self.step(entry, asker, &mut reply).or(transaction)
-                }
+                PieceStep::Logged | PieceStep::Condition(_) => ends = self.step(entry, asker, &mut reply),
                 PieceStep::Fills(count) => self.fills(count, entry, &mut reply),
                 PieceStep::Awaited(waiter) => {
                     if !self.awaited(&waiter, entry, asker, &mut reply) {
@@ -66,11 +77,11 @@ impl ShardMachine {
                     self.read(read, entry, asker, &mut reply);
                 }
                 PieceStep::Rehearsed(performed) => {
-                    transaction = self.rehearsed(*performed, entry, asker, &mut bytes).or(transaction);
+                    ends = self.rehearsed(*performed, entry, asker, &mut bytes)
                 }
                 PieceStep::Refused(slot) => entry.refused = Some(slot),
                 PieceStep::Script(job) if entry.left.is_some() => {
-                    transaction = self.step(entry, asker, &mut reply).or(transaction);
+                    ends = self.step(entry, asker, &mut reply);
                     publish(&*job.caller, &std::mem::take(&mut entry.messages));
                     let mut stamp = Vec::new();
                     self.shard.database(database).put_stamp(&job, (asker, entry.index), &mut stamp);
@@ -78,7 +89,8 @@ impl ShardMachine {
                 }
                 PieceStep::Script(_) | PieceStep::Cut => break,
             }
-            share_limit(&mut Reply::new(&mut bytes, piece.proto), (0, mark), is_write);
+            limit_replies(&mut bytes, mark, is_write, ends.iter().flatten().map(Vec::len).next());
+            transaction = ends.or(transaction);
             // The other replicas know of no read, so a refused one holds no message back.
             match entry.refused.take().inspect(|_| refused.push(answered)) {
                 Some(_) if is_write => piece.reply.note_refusal(answered),

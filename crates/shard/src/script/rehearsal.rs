@@ -231,13 +231,18 @@ impl Rehearsal {
         let count = steps.len();
         for step in steps {
             let is_first = piece.steps.len() == usize::from(tag.is_some());
+            let is_alone = is_first && piece.steps.len() + 1 == count;
+            let may_be_query = tag.is_some() && !is_alone && self.head.rules >= version::MIXED_BATCHES;
             // Its connection sends such a job again by itself: to wait for its element, or as a query, whose reply no log takes.
-            let goes_back =
-                |job: &Job| job.awaited().is_some() || tag.is_some() && count > 2 && job.only_reads();
+            let goes_back = |job: &Job| job.awaited().is_some() || may_be_query && job.only_reads();
             let may_run_aside = is_first && !matches!(&step, PieceStep::Script(job) if goes_back(job));
             let (asker, _) = piece.setting_of(piece.steps.len());
             let step = match step {
                 PieceStep::Script(_) if !self.is_open || !is_first && self.is_spent() => PieceStep::Cut,
+                // It most likely comes to keys, and by itself it has no round to share.
+                PieceStep::Script(job) if is_alone && job.slot.is_none() && job.databases.is_none() => {
+                    PieceStep::Cut
+                }
                 PieceStep::Script(job) if self.has_to_wait(&job) => PieceStep::Cut,
                 PieceStep::Script(job) => self.script(*job, (asker, piece.proto), tag.is_some()),
                 PieceStep::Tagged(next) if !self.admits(&next) => {
@@ -413,8 +418,8 @@ impl Rehearsal {
     fn script(&mut self, job: Job, (asker, proto): (Asker, Proto), is_forwarded: bool) -> PieceStep {
         match job.slot.filter(|slot| !self.draft.shard.ownership.serves(*slot)) {
             Some(slot) if !is_forwarded => return PieceStep::Refused(slot),
-            None if job.slot.is_some() || job.databases.is_some() => {}
-            _ => return PieceStep::Cut,
+            None => {}
+            Some(_) => return PieceStep::Cut,
         }
         // With several shards, the leader of another may know the text.
         if is_forwarded
@@ -436,7 +441,13 @@ impl Rehearsal {
                 memory: job.memory,
                 database: None,
             };
-            let mut stage = InSlot { draft: &mut self.draft, slot: job.slot, asker, caller };
+            let mut stage = InSlot {
+                draft: &mut self.draft,
+                slot: job.slot,
+                is_undivided: job.databases.is_some(),
+                asker,
+                caller,
+            };
             let (mut progress, begun) = (Progress::new(false, asker.tracking), Instant::now());
             let ended =
                 job.perform(&mut stage, (setting, &mut progress), &mut Reply::new(&mut answer.bytes, proto));
@@ -465,8 +476,9 @@ impl Rehearsal {
 /// The stage of a script in a rehearsal.
 struct InSlot<'a> {
     draft: &'a mut Draft,
-    /// `None`: any.
+    /// `None`: any where keys are undivided, and otherwise none.
     slot: Option<u16>,
+    is_undivided: bool,
     asker: Asker,
     caller: &'a dyn Caller,
 }
@@ -492,7 +504,7 @@ impl InSlot<'_> {
         let is_free = |slot| shard.ownership.serves(slot) && !shard.keyspace.reserved.has(slot);
         let may_run = match (needs, self.slot) {
             (Needs::Slot(slot), Some(own)) => *slot == own,
-            (Needs::Slot(_) | Needs::Slots(_), None) => slots_of(needs).all(is_free),
+            (Needs::Slot(_) | Needs::Slots(_), None) => self.is_undivided && slots_of(needs).all(is_free),
             _ => false,
         };
         if may_run && self.draft.bytes() <= ENTRY_BYTES { Ok(()) } else { Err(Halt::Elsewhere) }

@@ -65,6 +65,8 @@ pub struct Draft {
     sharers: Sharers,
     /// So many of its first steps are a query if it has no writes.
     query_steps: usize,
+    /// Where its first script behind the last write begins, in steps and in bytes of units. From there on nothing needs the log.
+    tail: Option<(usize, usize)>,
     has_bare_reads: bool,
     reads: usize,
     /// So many steps were looked at for their replies, which add up to about so many bytes.
@@ -88,6 +90,7 @@ impl Draft {
             switches: Vec::new(),
             sharers: Sharers::default(),
             query_steps: 0,
+            tail: None,
             has_bare_reads: false,
             reads: 0,
             weighed_steps: 0,
@@ -121,7 +124,9 @@ impl Draft {
         }
         if !is_write && !self.has_writes {
             let is_query = self.query_steps > 0 || self.needs_query(kind);
-            return !(is_query && (self.has_bare_reads || kind == Kind::BareRead));
+            if is_query && (self.has_bare_reads || kind == Kind::BareRead) {
+                return false;
+            }
         }
         if matches!(kind, Kind::Read | Kind::BareRead) {
             return true;
@@ -155,6 +160,13 @@ impl Draft {
         }
         self.sharers = self.sharers.and(entry);
         self.reads += usize::from(matches!(step, PieceStep::Read(_)));
+        match kind {
+            Kind::Write => self.tail = None,
+            Kind::Script if self.has_writes && self.tail.is_none() => {
+                self.tail = Some((self.steps.len(), self.units.len()))
+            }
+            _ => {}
+        }
         self.steps.push(step);
         self.has_writes |= kind == Kind::Write;
         self.has_bare_reads |= kind == Kind::BareRead;
@@ -206,6 +218,10 @@ impl Draft {
         let sharers = self.sharers;
         if !self.is_sent(turn) {
             return Submitted { shard: self.shard.id, answer: None, steps: 0, sharers };
+        }
+        if let Some((steps, units)) = self.tail {
+            self.steps.truncate(steps);
+            self.units.truncate(units);
         }
         let (database, tracking) = self.first;
         let mut asker = Asker { is_quick: sharers.slow == 0 && !times_all, tracking, ..asker(session) };

@@ -1,8 +1,8 @@
 //! How messages join a run. They keep the order of their requests, and follow the writes before them.
 //!
-//! While a run is about one shard, a message goes out when the step before it is applied. Where no later write may overtake it on
-//! another node either, the log [has a copy](slotcast_shard::forwarding::messages). Behind a request for a second shard, messages are
-//! *postponed* until their turn, since only their connection knows when all before them is done.
+//! With one shard, or while a run is about one slot, a message goes out when the step before it is applied. Where no later write may
+//! overtake it on another node either, the log [has a copy](slotcast_shard::forwarding::messages). Otherwise messages are *postponed*
+//! until their turn: another shard may be slower or a slot refused, and only their connection knows when all before them is done.
 
 use slotcast_session::entry::Entry;
 use slotcast_shard::forwarding::messages::{Copied, LoggedMessages, MessageId};
@@ -24,6 +24,14 @@ impl Gather<'_, '_> {
         self.pieces.len() > 1 || self.has_postponed
     }
 
+    /// The request at hand is about this slot, or about no one slot.
+    #[inline]
+    pub(super) fn note_slot(&mut self, slot: Option<u16>) {
+        if self.slot.take_if(|common| Some(*common) != slot).is_some() {
+            self.has_postponed |= self.turn.is_divided() && !self.pieces[0].held.is_empty();
+        }
+    }
+
     /// PUBLISH and SPUBLISH.
     pub(super) fn place_message(&mut self, entry: &'static Entry, args: Args<'_>) -> Option<()> {
         route_channels(self.turn, self.session, entry.command, args).ok()?;
@@ -40,6 +48,12 @@ impl Gather<'_, '_> {
     /// Holds the messages of a transaction that is about to be the next step of a piece. Without a piece they follow the last step,
     /// or else their request is put off, and there is nothing to hold.
     pub(super) fn hold_messages(&mut self, piece: Option<usize>, queued: Vec<Numbered>) -> Option<Postponed> {
+        for message in
+            queued.iter().map(|(_, request)| message_of(request.as_args())).filter(|message| message.sharded)
+        {
+            self.note_slot(Some(slot_of(message.channel)));
+        }
+        self.has_postponed |= self.slot.is_none() && self.turn.is_divided();
         let is_inside = piece.is_some();
         let postpones = self.postpones();
         let draft = &mut self.pieces[piece.unwrap_or(0)];

@@ -83,6 +83,8 @@ pub struct Gather<'a, 'd> {
     open: Option<(Box<Block>, bool)>,
     /// No request may go to another piece than this. It has a step that may wait, or come to the keys of any shard.
     only_piece: Option<usize>,
+    /// The slot of all requests so far, if they have the same.
+    slot: Option<u16>,
     /// Whether a message waits for its turn, so that all later ones have to.
     has_postponed: bool,
     /// The slots of those that are for shard channels. No request may overtake them.
@@ -116,6 +118,7 @@ impl<'a, 'd> Gather<'a, 'd> {
             bytes: 0,
             open: None,
             only_piece: None,
+            slot: None,
             has_postponed: false,
             channels: BTreeSet::new(),
             copies: Vec::new(),
@@ -133,6 +136,7 @@ impl<'a, 'd> Gather<'a, 'd> {
         self.pieces[0].units.reserve_exact(buf.len().min(MAX_BYTES) + count * UNIT_HEAD);
         if let Some(prepared @ &Prepared { entry: Some(entry), .. }) = batch.requests().get(first) {
             self.at.end = prepared.consumed();
+            self.slot = prepared.slot;
             self.place_first(entry, prepared, buf);
         }
         self.go_on(buf, batch, first + 1)

@@ -44,7 +44,7 @@ impl Gather<'_, '_> {
             let kind = if shard.outbound.is_relayed { self.kind_of(0, (command, args)) } else { Kind::Write };
             self.add(0, kind, entry, args, prepared.encoded(buf));
         }
-        self.note(entry, Placement::Piece(0), None);
+        self.note(entry, self.placement(0, blocks), None);
     }
 
     /// Routes and admits a further one; `None`: it ends the run.
@@ -84,8 +84,13 @@ impl Gather<'_, '_> {
         } else {
             self.add(piece, kind, entry, args, prepared.encoded(buf));
         }
-        self.note(entry, Placement::Piece(piece as u16), messages);
+        self.note(entry, self.placement(piece as u16, blocks), messages);
         Some(())
+    }
+
+    #[inline]
+    fn placement(&self, piece: u16, blocks: bool) -> Placement {
+        if blocks { Placement::Pop(piece, self.session.database) } else { Placement::Piece(piece) }
     }
 
     /// A request's piece, and its slot if it has one; `None`: it belongs to no one shard.
@@ -108,7 +113,9 @@ impl Gather<'_, '_> {
         }
         Ok(match self.router.target(self.turn, self.session, command, args, slot)? {
             (Some(shard), Needs::Slot(slot)) => Some((self.piece_for(shard), Some(slot))),
-            (Some(shard), _) if self.is_undivided => Some((self.piece_for(shard), None)),
+            (Some(shard), _) => Some((self.piece_for(shard), None)),
+            // A script without keys can run on any shard's leader, until it comes to a key.
+            (None, Needs::Nothing) if command.runs_scripts() => Some((0, None)),
             _ => None,
         })
     }
@@ -147,6 +154,7 @@ impl Gather<'_, '_> {
         requests: &[Resolved<'_>],
         databases: Option<&[u32]>,
     ) -> Option<()> {
+        self.note_slot(slot);
         let draft = &mut self.pieces[piece];
         let would_overtake = self.only_piece.is_some_and(|only| only != piece)
             || slot.is_some_and(|slot| self.channels.contains(&slot));
@@ -210,10 +218,7 @@ impl Gather<'_, '_> {
         if blocks || !self.turn.is_standalone() {
             self.only_piece = Some(piece);
         }
-        if blocks {
-            self.run.pops.push((self.at.start, self.session.database));
-            self.run.is_mixed = true;
-        }
+        self.run.has_pops |= blocks;
         self.run.has_jobs = true;
         let kind = if job.only_reads() { Kind::Script } else { Kind::Write };
         self.pieces[piece].push(PieceStep::Script(Box::new(job)), kind, entry, self.session);
