@@ -31,9 +31,9 @@ class Delay:
         return ["--cluster-announce-ip", self.host(node),
                 "--cluster-announce-hostname", "127.0.0.1", "--cluster-preferred-endpoint-type", "hostname"]
 
-    def start(self, stack: ExitStack, ports: Sequence[int]) -> None:
-        """slotcast replicates over the bus and Valkey over the clients' port, so the proxy serves both."""
+    def start(self, stack: ExitStack, ports: Sequence[int], offsets: Sequence[int] = ()) -> None:
+        """slotcast replicates over the bus and Valkey over the clients' port, so the proxy serves both, and the ports at `offsets`."""
         pairs = [f"{self.host(node)}:{port + offset}=127.0.0.1:{port + offset}"
-                 for node, port in enumerate(ports, 1) for offset in (0, BUS_PORT_OFFSET)]
+                 for node, port in enumerate(ports, 1) for offset in (0, BUS_PORT_OFFSET, *offsets)]
         # It ends when its input is closed.
         stack.enter_context(subprocess.Popen([self.proxy, str(round(self.ms * 1000)), *pairs], stdin=subprocess.PIPE))

@@ -91,9 +91,16 @@ def lasting_has_every_peer_and_a_chart(folder: Path) -> None:
     assert all(words in chart for words in ("aside-32k", "valkey, files", "writes a snapshot"))
 
 
+def every_application_runs(folder: Path) -> None:
+    rows, printed = bench(folder, "--link-ms", "0", "--sides", "follower", "--only", "applications")
+    *loads, worst, mean = (row["ratios"]["follower / valkey"]["median"] for row in rows.values())
+    assert len(loads) == 10 and 0 < min(loads) == worst < mean < max(loads), printed
+    assert printed.count(", 0 errors") == 20 and all(table_line(printed, "window")) and "of 2 goals" in printed, printed
+
+
 TESTS = (
     lasting_cases_share_runs_and_report_error_replies,
     shared_counts_time_and_log_entries,
     stages_names_the_three_largest,
 )
-LONG_TESTS = (lasting_has_every_peer_and_a_chart,)
+LONG_TESTS = (lasting_has_every_peer_and_a_chart, every_application_runs)
