@@ -1,5 +1,6 @@
 """A connection that keeps the RESP type of each reply, which is part of what is compared."""
 
+import shlex
 from typing import Any, NamedTuple
 
 from harness import PATIENCE_S
@@ -36,6 +37,11 @@ class Probe(Connection):
         self.send(encode(*words))
         return self.frame()
 
+    def ask_all(self, requests: list[list[object]]) -> list[Frame]:
+        """In one write."""
+        self.send(b"".join(encode(*words) for words in requests))
+        return [self.frame() for _ in requests]
+
     def frame(self) -> Frame:
         line = self.reader.readline().decode(errors="replace")
         if not line:
@@ -50,6 +56,11 @@ class Probe(Connection):
         if kind in "*~>%":
             return Frame(kind, [self.frame() for _ in range(int(rest) * (2 if kind == "%" else 1))])
         return Frame(kind, rest)
+
+
+def parse(text: str) -> list[list[object]]:
+    """Requests with `;` between them, quoted as in a shell. `@` stands for the hash tag of the first shard."""
+    return [shlex.split(line) for line in text.replace("@", "{b}").split(";") if line.strip()]
 
 
 def ask(port: int, *words: object) -> Frame:

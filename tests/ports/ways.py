@@ -1,11 +1,17 @@
 """Every way into a server that takes writes: a Redis, a single node, and each port of a cluster's leader, follower and empty node."""
 
+import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager
+from functools import cache
+from pathlib import Path
 from typing import NamedTuple
 
+import certificates
 from bad_disk import BadDisk, restart_on_bad_disk
 from harness import HOST, Redis, Server, new_port, wait
+
+DEBUG = ["--enable-debug-command", "yes"]
 
 
 class Way(NamedTuple):
@@ -16,45 +22,95 @@ class Way(NamedTuple):
     keys_port: int
 
 
-class Site:
-    """The cluster has one shard. Node 0 leads it, 1 and 2 follow, and 3 has no replica."""
+@cache
+def certificate_folder() -> Path:
+    return certificates.make(Path(tempfile.mkdtemp()))
 
-    def __init__(self) -> None:
-        debug = ["--enable-debug-command", "yes"]
-        self.redis = Redis("redis8")
-        self.single = Server("slotcast", debug)
-        ports = sorted(new_port() for _ in range(4))
+
+def held_shards(node: Server) -> list[int]:
+    return node.call("INVALIDATIONS", "STATUS")[::2]
+
+
+class Cluster:
+    """Nodes 0 to 2 have all shards, and lead one each as far as there are any. A further node has no replica of the first shard.
+
+    Several shards would spread to a fourth node. So there two further nodes form another region, and divide its replicas among them.
+    """
+
+    def __init__(self, shards: int) -> None:
+        self.shards = shards
+        ports = sorted(new_port() for _ in range(4 if shards == 1 else 5))
         self.standalone = [new_port() for _ in ports]
         replica_ports = [new_port() for _ in ports]
-        flags = [*debug, "--cluster-enabled", "yes", "--cluster-shards", 1, "--cluster-replace-after", 3600]
+        # For each port, the one that serves the same with TLS.
+        self.tls = {port: new_port() for port in ports + self.standalone + replica_ports}
+        flags = [*DEBUG, "--cluster-enabled", "yes", "--cluster-shards", shards, "--cluster-replace-after", 3600]
         flags += ["--cluster-seeds", *(f"{HOST}:{seed}" for seed in ports[:3])]
-        self.nodes = [
-            Server("slotcast", [*flags, "--standalone-port", standalone, "--replica-port", replica], port)
-            for port, standalone, replica in zip(ports, self.standalone, replica_ports)
-        ]
+        flags += [*certificates.flags(certificate_folder()), "--tls-auth-clients", "no"]
+        self.nodes = []
+        for port, standalone, replica in zip(ports, self.standalone, replica_ports):
+            own = ["--tls-port", self.tls[port], "--tls-standalone-port", self.tls[standalone], "--tls-replica-port", self.tls[replica]]
+            if shards > 1:
+                own += ["--cluster-region", "near" if port in ports[:3] else "far"]
+            self.nodes.append(Server("slotcast", [*flags, *own, "--standalone-port", standalone, "--replica-port", replica], port))
         self.settle()
-        self.disks: list[BadDisk] = [restart_on_bad_disk(node) for node in self.nodes[:3]]
-        self.settle()
-        in_cluster = [
+        wait("the replicas are in their places", lambda: not any(node.call("CLUSTER", "ARRANGE") for node in self.nodes))
+        first = min(held_shards(self.nodes[0]))
+        wait("a node lacks the first shard", lambda: any(first not in held_shards(node) for node in self.nodes[3:]))
+        empty = next(at for at in range(3, len(ports)) if first not in held_shards(self.nodes[at]))
+        ways = [
             ("leader's port", 0, ports[0]),
             ("follower's port", 1, ports[1]),
             ("replica port", 1, replica_ports[1]),
             ("standalone at the leader", 0, self.standalone[0]),
             ("standalone at a follower", 1, self.standalone[1]),
-            ("standalone without a replica", 3, self.standalone[3]),
+            ("standalone without a replica", empty, self.standalone[empty]),
         ]
-        ways = [Way(name, server, server.port, server.port) for name, server in (("Redis", self.redis), ("single node", self.single))]
-        ways += [Way(name, self.nodes[node], port, self.standalone[node]) for name, node, port in in_cluster]
-        self.ways = {way.name: way for way in ways}
+        self.ways = {name: Way(name, self.nodes[node], port, self.standalone[node]) for name, node, port in ways}
+
+    def servers(self) -> list[Server]:
+        return self.nodes
+
+    def settle(self, leaders: list[Server] | None = None) -> None:
+        ports = [node.port for node in leaders or self.nodes[: self.shards]]
+
+        def is_settled(node: Server) -> bool:
+            leading = dict.fromkeys(slots[2][1] for slots in sorted(node.call("CLUSTER", "SLOTS")))
+            return node.call("CLUSTER", "HEALTH")[0] == "good" and list(leading) == ports
+
+        wait(f"the cluster is healthy, and {ports} lead", lambda: all(map(is_settled, self.nodes)))
+
+    def close(self) -> None:
+        for server in self.servers():
+            server.kill()
+
+
+class Site(Cluster):
+    """A cluster of one shard, a Redis and a single node."""
+
+    def __init__(self) -> None:
+        self.redis = Redis("redis8")
+        self.single = Server("slotcast", DEBUG)
+        self.divided: Cluster | None = None
+        super().__init__(1)
+        self.disks: list[BadDisk] = [restart_on_bad_disk(node) for node in self.nodes[:3]]
+        self.settle()
+        self.ways = {name: Way(name, server, server.port, server.port) for name, server in zip(ALONE, self.servers())} | self.ways
 
     def servers(self) -> list[Server]:
         return [self.redis, self.single, *self.nodes]
 
-    def settle(self) -> None:
-        def is_settled(node: Server) -> bool:
-            return node.call("CLUSTER", "HEALTH")[0] == "good" and node.call("CLUSTER", "SLOTS")[0][2][1] == self.nodes[0].port
+    def cluster(self, layout: str) -> Cluster:
+        """The one with three shards starts when it is first needed."""
+        if layout == ONE_SHARD:
+            return self
+        self.divided = self.divided or Cluster(3)
+        return self.divided
 
-        wait("the cluster is healthy, and its first node leads", lambda: all(map(is_settled, self.nodes)))
+    def close_divided(self) -> None:
+        if self.divided:
+            self.divided.close()
+        self.divided = None
 
     @contextmanager
     def hung_disks(self) -> Iterator[None]:
@@ -67,11 +123,15 @@ class Site:
                 disk.set(hung=0)
 
     def close(self) -> None:
-        for server in self.servers():
-            server.kill()
+        super().close()
+        self.close_divided()
 
 
+ONE_SHARD = "one shard"
+THREE_SHARDS = "three shards"
+LAYOUTS = [ONE_SHARD, THREE_SHARDS]
 ALONE = ["Redis", "single node"]
 STANDALONE = ["standalone at the leader", "standalone at a follower", "standalone without a replica"]
+AT_LEADER, AT_FOLLOWER, WITHOUT_REPLICA = STANDALONE
 CLUSTER_WRITERS = ["leader's port", *STANDALONE]
 READERS = ["follower's port", "replica port"]
