@@ -57,6 +57,16 @@ def tls_context() -> ssl.SSLContext:
     return ssl.create_default_context(cafile=certificate_folder() / "ca.crt")
 
 
+@cache
+def keys_below(slot: int) -> list[str]:
+    keys = (f"key:{number}" for number in itertools.count())
+    return list(itertools.islice((key for key in keys if crc_hqx(key.encode(), 0) % SLOTS < slot), max(REPEATS)))
+
+
+def may_block(sample: Sample) -> bool:
+    return any(re.match("B[LRZ](M?POP|MOVE)", words[0]) or "BLOCK" in words for words in sample.requests)
+
+
 class Meter:
     """Sends samples by one way, and reads the counters over connections of its own."""
 
@@ -68,9 +78,7 @@ class Meter:
         self.node = Probe(self.way.server.port)
         self.leaders = [Probe(node.port) for node in cluster.nodes[: cluster.shards]]
         # Only the standalone port takes the keys of all shards.
-        slots = SLOTS if way in STANDALONE else SLOTS // cluster.shards
-        keys = (f"key:{number}" for number in itertools.count())
-        self.keys = list(itertools.islice((key for key in keys if crc_hqx(key.encode(), 0) % SLOTS < slots), max(REPEATS)))
+        self.keys = keys_below(SLOTS if way in STANDALONE else SLOTS // cluster.shards)
         self.contents = [["FLUSHALL"], *contents(max(REPEATS))]
         self.is_changed = True
         assert (way == WITHOUT_REPLICA) == (len(held_shards(self.way.server)) < cluster.shards), "replicas have moved"
@@ -81,8 +89,9 @@ class Meter:
             probe.close()
 
     def exempt(self) -> set[str]:
-        reply = self.node.ask("DEBUG", "UNBATCHED")
-        return set() if reply.kind == "-" else {name.upper().replace("|", " ") for name, reason in reply.pairs().items() if reason.value}
+        with Probe(self.way.port) as probe:
+            reply = probe.ask("DEBUG", "UNBATCHED")
+        return {name.upper().replace("|", " ") for name, reason in reply.pairs().items() if reason.value}
 
     def stats(self) -> dict[str, str]:
         return fields(self.node.ask("INFO", "stats").value)
@@ -116,7 +125,9 @@ class Meter:
     def excess(self, sample: Sample, with_writes: bool, repeats: int) -> str | None:
         self.prepare(sample)
         own = b"".join(encode(*words) for words in sample.requests)
-        batch = b"".join(encode("SET", key, 1) + own if with_writes else own for key in self.keys[:repeats])
+        # No request for another shard can go ahead of one that may have to wait.
+        keys = keys_below(SLOTS // self.cluster.shards) if may_block(sample) else self.keys
+        batch = b"".join(encode("SET", key, 1) + own if with_writes else own for key in keys[:repeats])
         with self.connect(sample) as probe:
             applied = self.applied(self.leaders)
             waited = int(self.stats().get(WAITS, 0))
@@ -155,7 +166,8 @@ class Meter:
             yield True
         # A replica redirects WATCH, and a write that is only queued.
         is_redirected = self.way.name not in CLUSTER_WRITERS and any(words[0] in ("WATCH", "INCR") for words in sample.requests)
-        if sample.kind in ("read", "keyless") and not is_redirected:
+        takes_ticket = self.way.name == WITHOUT_REPLICA and may_block(sample)
+        if sample.kind in ("read", "keyless") and not is_redirected and not takes_ticket:
             yield False
 
 

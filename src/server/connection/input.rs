@@ -6,6 +6,7 @@
 //! The requests of a [run](crate::server::dispatch::run) go to several shards at once, and some are put off or routed again.
 //! Those behind them that are executed already stay here, with their replies, until their turn comes.
 
+use std::cmp::Reverse;
 use std::ops::{Deref, Range};
 
 use crate::server::dispatch::run::{Executed, Member, Placement};
@@ -77,9 +78,10 @@ impl Input {
         self.bytes.splice(self.start..self.start + length.min(self.len()), request.iter().copied());
     }
 
-    /// Keeps replies until their turn. They are in order, and in front of all that are kept.
+    /// Keeps replies until their turn. They are in order.
     pub fn keep(&mut self, early: Vec<Executed>) {
         self.early.extend(early.into_iter().rev());
+        self.early.sort_by_key(|early| Reverse(early.member.bytes.start));
     }
 
     /// Whether replies are kept.
@@ -103,6 +105,15 @@ impl Input {
     /// What has to be executed from `at` on, before the next reply that is kept.
     pub fn gap(&self, at: usize) -> Range<usize> {
         at..self.early.last().map_or(self.len(), |early| early.member.bytes.start)
+    }
+
+    /// The further gaps between kept replies, each with the bytes between it and the one before. They end at a request that is
+    /// partly executed, since none may overtake its other parts.
+    pub fn later_gaps(&self) -> impl Iterator<Item = (usize, &[u8])> {
+        let pairs = self.early.windows(2).rev().take_while(|pair| pair[1].parts.is_empty());
+        pairs.map(|pair| {
+            (pair[1].member.bytes.len(), &self[pair[1].member.bytes.end..pair[0].member.bytes.start])
+        })
     }
 
     /// The blocking requests whose replies are kept, the last first: each one's database, its bytes and its reply.
@@ -157,6 +168,7 @@ mod tests {
         input.consume(1);
         input.keep(vec![early(1..2, "C")]);
         assert_eq!((input.take_executed(0).is_none(), input.gap(0)), (true, 0..1));
+        assert_eq!(Vec::from_iter(input.later_gaps()), [(1, &b""[..]), (1, b"e")]);
         assert_eq!([1, 2].map(|at| input.take_executed(at).unwrap().reply), ["C", "D"]);
         assert_eq!((input.gap(3), input.has_replies()), (3..4, true));
         assert_eq!(input.take_executed(4).unwrap().reply, "FG");

@@ -20,6 +20,7 @@ pub mod listener;
 mod refused;
 mod renaming;
 mod sending;
+mod serving;
 pub mod socket;
 pub mod unix;
 
@@ -37,7 +38,7 @@ use slotcast_session::Session;
 use slotcast_session::shared::holdings::Holdings;
 use slotcast_topology::view::View;
 use slotcast_wire::reply::Reply;
-use slotcast_wire::request::{Limits, ProtocolError, RequestParser};
+use slotcast_wire::request::RequestParser;
 use tokio::io::ReadBuf;
 use tokio::task::yield_now;
 use tokio::time::Sleep;
@@ -49,10 +50,9 @@ use crate::server::connection::input::Input;
 use crate::server::connection::renaming::Renaming;
 use crate::server::connection::socket::Socket;
 use crate::server::dispatch::Dispatch;
-use crate::server::dispatch::afar::Afar;
 use crate::server::dispatch::piece::first_request;
 use crate::server::dispatch::requester::Requester;
-use crate::server::dispatch::step::{Step, Task};
+use crate::server::dispatch::step::Task;
 use crate::server::drain::Serving;
 use crate::server::push::feeding::Feeding;
 use crate::server::push::outbox::Outbox;
@@ -481,7 +481,7 @@ impl Connection {
             return Poll::Ready(Ok(self.serve_kept(scratch)));
         }
         let (input, out) = (&scratch.input[..count], &mut scratch.output);
-        let (consumed, halt) = self.serve(input, out, &mut scratch.batch);
+        let (consumed, halt) = self.serve(input, None, out, &mut scratch.batch);
         self.input.append(&input[consumed..], self.parser.known());
         Poll::Ready(Ok(halt))
     }
@@ -509,102 +509,6 @@ impl Connection {
         });
         self.closing |= matches!(halt, Halt::Close);
         if let Halt::Wait(pending) = halt { Some(pending) } else { None }
-    }
-
-    /// Executes what is whole of the kept input.
-    fn serve_kept(&mut self, scratch: &mut Scratch) -> Halt {
-        let mut input = std::mem::take(&mut self.input);
-        let (mut at, leader) = (0, self.deadlines.leader);
-        let halt = loop {
-            at = self.conclude_due(&mut input, at, &mut scratch.output);
-            if let Some(pending) = Pending::unfinished(&mut input, at) {
-                break Halt::Wait(pending);
-            }
-            let due = input.gap(at);
-            let (consumed, halt) = self.serve(&input[due.clone()], &mut scratch.output, &mut scratch.batch);
-            at = due.start + consumed;
-            if !matches!(halt, Halt::Starved) || at < due.end || !input.has_replies() {
-                break halt;
-            }
-        };
-        input.consume(at);
-        if input.has_replies() {
-            self.deadlines.leader = leader;
-        }
-        self.input = input;
-        // Not while a request waits: what it has submitted is answered first.
-        if matches!(halt, Halt::Starved) && self.exceeds_input_limit() { Halt::Close } else { halt }
-    }
-
-    /// Executes the whole requests of `buf`; returns how many bytes they took.
-    fn serve(&mut self, buf: &[u8], out: &mut Vec<u8>, batch: &mut Batch) -> (usize, Halt) {
-        let (limits, was_logged_in) = (self.limits(), self.session.login.is_authenticated());
-        let Self { session, outbox, parser, confirmed, deadlines, routed_by, refused, recorded, .. } = self;
-        let server = &self.server;
-        let (shards, stand_ins) =
-            (server.shards.load(), session.port.standalone.then(|| server.stand_ins.load()));
-        let confirmed = if stand_ins.is_some() { confirmed.clone() } else { std::mem::take(confirmed) };
-        let stand_ins = stand_ins.as_deref().map(Arc::as_ref);
-        let client = Requester { session, outbox, out };
-        let mut dispatch = Dispatch::new(server, client, &shards, stand_ins, confirmed);
-        if self.delay.holds(&dispatch.turn, dispatch.client.session, recorded.is_split) {
-            return (0, Halt::Held);
-        }
-        dispatch.client.session.client.last_active.store(dispatch.turn.now, Relaxed);
-        dispatch.resume(*recorded, self.queue_head.take());
-        dispatch.expect_requests(&mut self.written, deadlines);
-        let mut at = 0;
-        let halt = 'turn: loop {
-            let keyspace_of =
-                |command: &_, slot| dispatch.router().keyspace_of(&dispatch.turn, command, slot);
-            let error = batch.parse(&buf[at..], parser, &limits, keyspace_of);
-            let tracked = server.invalidation.table();
-            batch.prefetch(&buf[at..], keyspace_of, |key| tracked.prefetch(key));
-            for (number, prepared) in batch.requests().iter().enumerate() {
-                let consumed = prepared.consumed();
-                match dispatch.request(prepared, &buf[at..]) {
-                    Step::Done if dispatch.client.out.len() < WRITE_BYTES => at += consumed,
-                    Step::Done => {
-                        // Enough to write first; what was parsed ahead is parsed again.
-                        *parser = RequestParser::default();
-                        at += consumed;
-                        break 'turn Halt::Full;
-                    }
-                    step => {
-                        // The parser has run ahead of what is executed: it begins anew behind it.
-                        *parser = RequestParser::default();
-                        let (taken, halt) = defer(&mut dispatch, step, &buf[at..], (batch, number), &limits);
-                        at += taken;
-                        break 'turn halt;
-                    }
-                }
-            }
-            at += batch.blank();
-            match error {
-                // It was parsed within a stranger's limits, behind the AUTH that has lifted them.
-                Some(_) if !was_logged_in && dispatch.client.session.login.is_authenticated() => {
-                    *parser = RequestParser::default();
-                    break Halt::Full;
-                }
-                Some(error) => {
-                    *refused = true;
-                    break refuse(&mut dispatch, error);
-                }
-                None if batch.is_last() => break Halt::Starved,
-                None if dispatch.client.out.len() >= WRITE_BYTES => break Halt::Full,
-                None => {}
-            }
-        };
-        if at > 0 {
-            *deadlines = Deadlines::default();
-        }
-        *recorded = dispatch.recorder().recorded;
-        if halt.keeps_confirmations() {
-            self.confirmed = std::mem::take(&mut dispatch.turn.confirmed);
-        }
-        dispatch.client.session.show();
-        *routed_by = dispatch.turn.view.take();
-        (at, unless_lease_ran_out(&mut dispatch, halt))
     }
 
     /// Sends a turn's replies and the pushes behind them; keeps what the socket does not take. Nothing stays behind
@@ -635,50 +539,4 @@ impl Connection {
         *recorded = dispatch.recorder().recorded;
         result
     }
-}
-
-/// What follows from a request that was not finished at once: the bytes that are done with, and how the turn ends.
-fn defer(
-    dispatch: &mut Dispatch<'_>,
-    step: Step,
-    rest: &[u8],
-    (batch, number): (&mut Batch, usize),
-    limits: &Limits,
-) -> (usize, Halt) {
-    let (entry, length) = (batch.requests()[number].entry, batch.requests()[number].consumed());
-    let (entry, awaited) = match (entry, step) {
-        (_, Step::Close) => return (length, Halt::Close),
-        (None, _) | (_, Step::Done) => return (length, Halt::Full),
-        (Some(entry), Step::Propose(shard)) => {
-            (entry, Awaited::Run(dispatch.gather(limits).submit(&shard, rest, batch, number)))
-        }
-        (Some(entry), Step::Wait(task @ Task::Afar(Afar::Split(_)))) => {
-            let run = dispatch.gather(limits).submit_split(rest, batch, number);
-            (entry, run.map_or(Awaited::Task(task), Awaited::Run))
-        }
-        (Some(entry), Step::Wait(Task::Transaction(mut planned))) => {
-            let run = dispatch.gather(limits).submit_transaction(&mut planned, rest, batch, number);
-            (entry, run.map_or(Awaited::Task(Task::Transaction(planned)), Awaited::Run))
-        }
-        (Some(entry), Step::Retry(obstacle)) => (entry, Awaited::Obstacle(obstacle)),
-        (Some(entry), Step::Wait(task)) => (entry, Awaited::Task(task)),
-    };
-    (0, Halt::Wait(Pending { entry, length, took: dispatch.recorder().took(), awaited }))
-}
-
-/// Takes a turn's replies back, and closes its connection, if they may be stale.
-#[inline]
-fn unless_lease_ran_out(dispatch: &mut Dispatch<'_>, halt: Halt) -> Halt {
-    if dispatch.client.out.is_empty() || !dispatch.router().leases().has_any_expired() {
-        return halt;
-    }
-    debug!(client = dispatch.client.session.client.id, "closed: the lease ran out during its reads");
-    dispatch.client.out.clear();
-    dispatch.client.outbox.amendments.take();
-    Halt::Close
-}
-
-fn refuse(dispatch: &mut Dispatch<'_>, error: ProtocolError) -> Halt {
-    dispatch.client.reply().error(&format!("ERR {error}"));
-    Halt::Close
 }

@@ -60,6 +60,7 @@ use slotcast_wire::request::Limits;
 
 use crate::server::admin::backup::Backup;
 use crate::server::connection::batch::Prepared;
+use crate::server::connection::input::Input;
 use crate::server::dispatch::admission::Admission;
 use crate::server::dispatch::admission::journal::note_dependency;
 use crate::server::dispatch::execution::Executor;
@@ -320,12 +321,12 @@ impl<'a> Dispatch<'a> {
         }
     }
 
-    /// Begins the write batch for a request that was dispatched to [`Step::Propose`]. `limits` are the connection's.
-    pub fn gather<'g>(&'g mut self, limits: &'g Limits) -> Gather<'g, 'a> {
+    /// Begins the write batch for a request that was dispatched to [`Step::Propose`]. See [`BatchRules`].
+    pub fn gather<'g>(&'g mut self, limits: &'g Limits, gaps: Option<&'g Input>) -> Gather<'g, 'a> {
         let Self { turn, client, screen, router, admission, scripts, recorder, .. } = self;
         let goes_alone = self.goes_alone || screen.checks_all();
         let rules =
-            BatchRules { limits, outbox: client.outbox, goes_alone, times_all: recorder.looks_at_all };
+            BatchRules { limits, gaps, outbox: client.outbox, goes_alone, times_all: recorder.looks_at_all };
         Gather::new(turn, client.session, router, admission, scripts, rules)
     }
 

@@ -121,7 +121,8 @@ impl Connection {
 
     /// Writes the ids that an XREAD's `$` stand for into the input. Routed anew with `$`, it would skip the entries that have come since.
     fn keep_ids(&mut self, place: &Place, length: &mut usize) {
-        if !place.waiter.request().0.is_write() {
+        // One that was part of a run has none.
+        if !place.waiter.request().0.is_write() && !self.input.has_replies() {
             let request = place.request();
             self.input.replace_first(std::mem::replace(length, request.encoded().len()), request.encoded());
         }

@@ -153,6 +153,15 @@ impl Awaited {
         }
     }
 
+    /// Whether the shards that were confirmed before it still are behind it.
+    pub fn keeps_confirmations(&self) -> bool {
+        match self {
+            Awaited::Run(_) => true,
+            Awaited::Obstacle(obstacle) => obstacle.keeps_confirmations(),
+            Awaited::Task(_) => false,
+        }
+    }
+
     /// Whether it is, or waits for, a script or another request that takes long by itself.
     #[inline]
     pub fn may_be_long_work(&self) -> bool {

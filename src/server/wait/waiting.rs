@@ -44,11 +44,18 @@ const NEVER: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 /// after each, and must have had time to be answered.
 const UNDISTURBED: Duration = Duration::from_millis(20);
 
+/// Whether a request has had a wait of its own. The parts of a split one have had theirs.
+fn has_waited(awaited: &Awaited, deferred: &Deferred) -> bool {
+    match (awaited, deferred) {
+        (Awaited::Task(Task::Queue(place)), Deferred::Answered) => !place.is_plain_read(),
+        (awaited, _) => !matches!(awaited, Awaited::Task(Task::Afar(Afar::Split(_)))),
+    }
+}
+
 impl Connection {
     /// Waits for what a request needs, then lets the requests go on.
     pub(crate) async fn settle(&mut self, mut pending: Pending) {
         self.runnable = true;
-        self.server.context.metrics.request_waits.add(1);
         let (mark, client, conduct) =
             (self.output.len(), self.session.client.clone(), pending.awaited.conduct());
         self.deadlines.waits_since.get_or_insert(client.last_active.load(Relaxed));
@@ -78,15 +85,9 @@ impl Connection {
         if let Some(begun) = begun {
             pending.took = Some(pending.took.unwrap_or_default() + begun.elapsed());
         }
-        let was_at_once = matches!((&pending.awaited, &deferred), (Awaited::Task(Task::Queue(place)), Deferred::Answered) if place.is_plain_read());
-        if !was_at_once
-            && !matches!(
-                pending.awaited,
-                Awaited::Run(_)
-                    | Awaited::Task(Task::Afar(Afar::Split(_)))
-                    | Awaited::Obstacle(Obstacle::Lease(_) | Obstacle::ReadIndex(_) | Obstacle::Lock(_))
-            )
-        {
+        let has_waited = has_waited(&pending.awaited, &deferred);
+        self.server.context.metrics.request_waits.add(has_waited.into());
+        if has_waited && !pending.awaited.keeps_confirmations() {
             // What comes next takes effect after this, which may have taken long.
             self.confirmed.clear();
         }

@@ -36,6 +36,7 @@ use smallvec::SmallVec;
 
 use crate::server::asker;
 use crate::server::connection::batch::{Batch, Prepared};
+use crate::server::connection::input::Input;
 use crate::server::dispatch::admission::Admission;
 use crate::server::dispatch::gather::draft::Draft;
 use crate::server::dispatch::routing::Router;
@@ -55,6 +56,8 @@ const MAX_BYTES: usize = 128 << 10;
 pub struct BatchRules<'a> {
     /// The limits for parsing further requests.
     pub limits: &'a Limits,
+    /// The connection's input, if the first request is in a gap between those of an earlier run that have executed.
+    pub gaps: Option<&'a Input>,
     /// Numbers the connection's messages.
     pub outbox: &'a Outbox,
     /// No request may join the first: every one has to be screened, or the first has come back from a run.
@@ -172,12 +175,16 @@ impl<'a, 'd> Gather<'a, 'd> {
     fn begin<'b>(&mut self, buf: &[u8], batch: &'b Batch, first: usize) -> Option<&'b Prepared> {
         let prepared = batch.requests().get(first)?;
         self.at.end = prepared.consumed();
-        (self.at.end < buf.len() && !self.rules.goes_alone).then_some(prepared)
+        self.has_followers(buf).then_some(prepared)
+    }
+
+    fn has_followers(&self, buf: &[u8]) -> bool {
+        (self.at.end < buf.len() || self.rules.gaps.is_some()) && !self.rules.goes_alone
     }
 
     /// Takes the requests from number `next` on that fit, and submits all.
     fn go_on(&mut self, buf: &[u8], batch: &mut Batch, next: usize) -> Run {
-        if self.at.end < buf.len() && !self.rules.goes_alone && self.may_be_joined() {
+        if self.has_followers(buf) && self.may_be_joined() {
             let database = self.session.database;
             let caching = std::mem::take(&mut self.session.tracking.caching);
             self.place_all(buf, batch, next);
@@ -212,24 +219,40 @@ impl<'a, 'd> Gather<'a, 'd> {
         self.shares_jobs(&self.pieces[0].shard)
     }
 
-    fn place_all(&mut self, buf: &[u8], batch: &mut Batch, mut next: usize) {
+    /// With several shards, one that has ended its piece early leaves many gaps. Each would cost a round by itself.
+    fn place_all(&mut self, buf: &[u8], batch: &mut Batch, next: usize) -> Option<()> {
+        self.place_consecutive(&buf[self.at.end..], batch, next)?;
+        for (executed, gap) in self.rules.gaps.filter(|_| self.turn.is_divided())?.later_gaps() {
+            self.at.end += executed;
+            // What has executed may have messages that wait.
+            self.has_postponed = true;
+            self.session.tracking.caching = false;
+            batch.parse(gap, &mut RequestParser::default(), self.rules.limits, |_, _| None);
+            self.place_consecutive(gap, batch, 0)?;
+        }
+        Some(())
+    }
+
+    /// Takes the requests in `rest`, the first of which is the batch's number `next`; `None`: the run ends among them.
+    fn place_consecutive(&mut self, mut rest: &[u8], batch: &mut Batch, mut next: usize) -> Option<()> {
         let mut count = 1;
-        while count + self.run.parts.len() < MAX_REQUESTS && self.bytes < MAX_BYTES {
-            let rest = &buf[self.at.end..];
+        while !rest.is_empty() && count + self.run.parts.len() < MAX_REQUESTS && self.bytes < MAX_BYTES {
             if next == batch.requests().len() && !batch.is_last() {
                 // What is no request is met again when its turn comes.
                 batch.parse(rest, &mut RequestParser::default(), self.rules.limits, |_, _| None);
                 next = 0;
             }
-            let Some(prepared) = batch.requests().get(next) else { return };
+            let prepared = batch.requests().get(next)?;
             if self.open.is_none() {
                 self.at.start = self.at.end;
             }
             self.at.end += prepared.consumed();
             // A piece with jobs cannot go in parts.
-            if self.run.has_jobs && self.at.end > MAX_BYTES || self.place(prepared, rest).is_none() {
-                return;
+            if self.run.has_jobs && self.at.end > MAX_BYTES {
+                return None;
             }
+            self.place(prepared, rest)?;
+            rest = &rest[prepared.consumed()..];
             if self.session.tracking.caching && self.open.is_none() {
                 self.session.tracking.caching =
                     prepared.entry.is_some_and(|entry| entry.name.starts_with("client|"));
@@ -237,6 +260,7 @@ impl<'a, 'd> Gather<'a, 'd> {
             count += 1;
             next += 1;
         }
+        (rest.is_empty() && self.open.is_none()).then_some(())
     }
 
     /// Takes a further request into the run; `None`: it ends the run.
@@ -254,7 +278,7 @@ impl<'a, 'd> Gather<'a, 'd> {
             return None;
         }
         match entry.name {
-            _ if entry.session.is_none() => self.place_data(entry, prepared, buf)?,
+            _ if entry.session.is_none() => self.place_step(entry, prepared, buf)?,
             "multi" => self.open = Some((Box::new(Block { multi: Some(entry), ..Block::default() }), false)),
             "publish" | "spublish" => self.place_message(entry, args)?,
             _ => self.foresee(entry, args),

@@ -49,7 +49,7 @@ impl Gather<'_, '_> {
 
     /// Routes and admits a further one; `None`: it ends the run.
     #[inline]
-    pub(super) fn place_data(
+    pub(super) fn place_step(
         &mut self,
         entry: &'static Entry,
         prepared: &Prepared,
@@ -62,6 +62,10 @@ impl Gather<'_, '_> {
             && let Some(afar) = fan_out(self.turn, command, args)
         {
             return if matches!(afar, Afar::Split(_)) { self.place_parts(entry, args) } else { None };
+        }
+        if command.flags.has(Flags::BLOCKING) && longest_wait(args).is_err() {
+            // It fails whatever its keys hold, so it can be put off.
+            return Some(());
         }
         let (piece, slot) = match self.route(command, args, prepared.slot) {
             Ok(routed) => routed?,
@@ -256,7 +260,6 @@ fn may_block(command: &Command, args: Args<'_>) -> Option<bool> {
     if !command.flags.has(Flags::BLOCKING) {
         return Some(false);
     }
-    longest_wait(args).ok()?;
     Some(Awaited::by(command, args).ok()?.is_some())
 }
 

@@ -94,7 +94,7 @@ impl Gather<'_, '_> {
             }
             _ => return None,
         };
-        self.pieces[piece].weigh(&data_of(queued));
+        self.pieces[piece].weigh(&resolved(queued));
         self.run.charges.extend(charge.take());
         self.add_block(
             exec,
@@ -108,7 +108,7 @@ impl Gather<'_, '_> {
     fn place_block(&mut self, exec: &'static Entry, block: Box<Block>) -> Option<()> {
         self.session.tracking.caching |=
             self.session.tracking.scope == Scope::OptIn && opts_in(&block.queued);
-        let data = data_of(&block.queued);
+        let data = resolved(&block.queued);
         let step = if data.is_empty() { None } else { Some(self.step_of(&block.queued, &data)?) };
         self.add_block(exec, block, step);
         Some(())
@@ -173,6 +173,6 @@ impl Gather<'_, '_> {
     }
 }
 
-fn data_of(queued: &Queued) -> Vec<Resolved<'_>> {
+fn resolved(queued: &Queued) -> Vec<Resolved<'_>> {
     on_keys(queued).map(|(entry, args)| (entry.command, args.as_args())).collect()
 }
