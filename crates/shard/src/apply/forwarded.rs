@@ -177,3 +177,44 @@ impl ShardMachine {
         told.transaction
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use slotcast_base::log_clock::LogTime;
+    use slotcast_base::version::NEWEST;
+    use slotcast_raft::machine::Machine;
+    use slotcast_wire::args::OwnedArgs;
+
+    use super::*;
+    use crate::apply::machine::tests::{machine, text};
+    use crate::forwarding::messages::{Copied, MessageId, Series};
+    use crate::log::piece::Pieces;
+    use crate::log::proposal::{begin, put_request, put_tag_with_messages};
+
+    #[test]
+    fn neither_a_replay_nor_a_repeat_delivers_a_logged_message() {
+        let entry = |number| {
+            let id = MessageId { series: Series { publisher: 1, batch: number }, nth: 0 };
+            let copies = vec![Copied { step: 0, preceding: u32::MAX, request: &b"message"[..] }];
+            let messages = LoggedMessages { id, steps: 1, lagging: Vec::new(), copies }.bytes();
+            let tag = Tag { life: 7, number, floor: 0, units: 2, kept: None, is_stamped: false };
+            let mut bytes = Vec::new();
+            begin(NEWEST, LogTime(1), 1, &mut bytes);
+            put_tag_with_messages(&tag, &messages, &mut bytes);
+            for _ in 0..tag.units {
+                put_request(OwnedArgs::from_iter(["INCR", "n"]).encoded(), &mut bytes);
+            }
+            bytes
+        };
+        let (mut machine, shard, told) = machine();
+        machine.replay(1, 1, &[&entry(1)]).unwrap();
+        machine.apply(2, 1, &entry(2).into(), None).unwrap();
+        for index in [3, 4] {
+            machine.apply(index, 1, &entry(3).into(), Some(Arc::new(Pieces::default()))).unwrap();
+        }
+        assert_eq!(text(&shard, "n").as_deref(), Some("6"));
+        assert_eq!(Vec::from_iter(told.1.lock().iter().map(|id| id.series.batch)), [3]);
+    }
+}

@@ -197,6 +197,7 @@ pub(super) mod tests {
 
     use super::*;
     use crate::asker::PieceReply;
+    use crate::forwarding::messages::MessageId;
     use crate::log::mailbox::ReturnAddress;
     use crate::log::parts::{PART_BYTES, cut as cut_units, stamp};
     use crate::log::piece::{Piece, PieceStep};
@@ -204,7 +205,7 @@ pub(super) mod tests {
 
     /// Notes what it is told.
     #[derive(Default)]
-    pub struct Told(parking_lot::Mutex<Vec<(u64, u64)>>);
+    pub struct Told(parking_lot::Mutex<Vec<(u64, u64)>>, pub parking_lot::Mutex<Vec<MessageId>>);
 
     impl Audience for Told {
         fn cares_for(&self, _key: &[u8]) -> bool {
@@ -219,6 +220,10 @@ pub(super) mod tests {
 
         fn replaced(&self, lineage: u64, index: u64) {
             self.0.lock().push((lineage, index));
+        }
+
+        fn deliver(&self, _here: bool, id: MessageId, _request: &[u8], _lagging: &[&[u8]]) {
+            self.1.lock().push(id);
         }
 
         fn removed(&self, _change: Change) {}
