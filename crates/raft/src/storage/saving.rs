@@ -5,7 +5,8 @@
 //! oldest file keeps all files. So all members are saved in turn, and the log is compared with all their snapshots together:
 //! however many there are, snapshots write half as much as the log does, or less: a small cache that turns over in seconds would
 //! be writing snapshots all the time, so where the disk has room to spare the log may grow longer, until the writes cease.
-//! Where it has too little, `raft/space` has snapshots written earlier; where the states have shrunk, `raft/storage/shrinking`.
+//! States that have grown count by their new size: a log that has only filled them is no longer than the snapshots in its place.
+//! Where the disk has too little room, `raft/space` has snapshots written earlier; where the states have shrunk, `raft/storage/shrinking`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -80,7 +81,8 @@ impl Saving {
         if wal.written() > self.busy.1 + least as u64 / QUIET.1 {
             self.busy = (now, wal.written());
         }
-        let snapshots = snapshot_bytes(inside);
+        let entries = uncovered_entries(inside);
+        let snapshots = expected_bytes(snapshot_bytes(inside), state_bytes(inside), entries);
         let usual = (least as u64).max(GROWTH * snapshots);
         let spare = retention::spare(least, free(inside, wal)).min(if now < self.busy.0 + QUIET.0 {
             u64::MAX
@@ -90,8 +92,7 @@ impl Saving {
         self.release(inside, (wal, key), lacking, spare);
         let since = *self.since.get_or_insert_with(|| wal.written().saturating_sub(wal.behind(key)));
         let grown = wal.written().saturating_sub(since);
-        let spare =
-            if uncovered_entries(inside) < SPARE_ENTRIES && now < self.busy.0 + QUIET.0 { spare } else { 0 };
+        let spare = if entries < SPARE_ENTRIES && now < self.busy.0 + QUIET.0 { spare } else { 0 };
         let is_long = grown > longest(least as u64, snapshots, spare);
         // Not what is still there: a follower may hold files back that the newest snapshot covers already.
         let has_news = wal.since(key, self.covered.map_or(0, |covered| covered + 1)) > 0;
@@ -138,6 +139,17 @@ fn longest(least: u64, snapshots: u64, spare: u64) -> u64 {
     let of_small = (SPARE_GROWTH * snapshots).min(spare);
     let of_large = GROWTH * snapshots + snapshots.min(spare);
     least.max(of_small).max(of_large)
+}
+
+/// Bytes of snapshots that a log of so many entries is compared with: those that are `stored`, or the next ones if the states' `memory`
+/// has outgrown them. A file is somewhat shorter than its state, so a state that keeps its size counts as stored.
+fn expected_bytes(stored: u64, memory: u64, entries: u64) -> u64 {
+    if entries < SPARE_ENTRIES { stored.max(memory / 4 * 3) } else { stored }
+}
+
+/// Memory of the states of all members on this node.
+fn state_bytes(inside: &Inside) -> u64 {
+    inside.members.read().values().map(|member| member.kept.need().data.current).sum()
 }
 
 /// Bytes of the disk that are free, and not set aside for the next snapshots.
@@ -190,6 +202,13 @@ pub async fn save_in_turn(inside: &Inside, grown: u64, demand: Demand, _turn: Se
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_log_that_has_only_filled_the_states_stays_unless_its_entries_are_many() {
+        let allowed = |stored, memory, entries| longest(64, expected_bytes(stored, memory, entries), 0);
+        assert_eq!([0, 60, 180, 400].map(|stored| allowed(stored, 200, 1000)), [300, 300, 360, 800]);
+        assert_eq!(allowed(60, 200, SPARE_ENTRIES), 120);
+    }
 
     #[test]
     fn spare_room_puts_snapshots_off_at_any_size() {
