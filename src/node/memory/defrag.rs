@@ -26,7 +26,9 @@ use slotcast_session::shared::allocator::{Allocator, Slabs, flush_thread_cache, 
 use tokio::runtime::Handle;
 use tracing::{debug, warn};
 
-use crate::node::memory::defrag::pace::{Backoff, Outcome, Turnover, effort, effort_bounds, rest};
+use crate::node::memory::defrag::pace::{
+    Backoff, Outcome, Turnover, effort, effort_bounds, is_pressing, rest,
+};
 use crate::node::memory::defrag::sparse::Sparse;
 use crate::node::memory::defrag::tables::Tables;
 
@@ -103,6 +105,10 @@ struct Pass {
     reported: u64,
 }
 
+fn usage_of(keyspaces: &[Arc<Keyspace>]) -> Usage {
+    keyspaces.iter().fold(Usage::default(), |sum, keyspace| sum + keyspace.usage())
+}
+
 impl Defrag {
     fn run(mut self) {
         loop {
@@ -126,7 +132,7 @@ impl Defrag {
         let begun = Instant::now();
         let now = begun - self.started;
         let keyspaces = self.keyspaces();
-        let usage = keyspaces.iter().fold(Usage::default(), |sum, keyspace| sum + keyspace.usage());
+        let usage = usage_of(&keyspaces);
         if self.last_look.is_some_and(|(at, then)| then == usage && now < at + IDLE_LOOK_INTERVAL) {
             return false;
         }
@@ -143,8 +149,13 @@ impl Defrag {
         if slack > 0 {
             self.tables.note_fitting(now);
         }
-        let left =
-            keyspaces.into_iter().map(|keyspace| (Arc::downgrade(&keyspace), Relocation::new(slack > 0)));
+        let is_pressing = is_pressing(&live, waste, before.allocated);
+        let skims = !is_pressing && !self.backoff.is_thorough();
+        let relocation = || {
+            let whole = Relocation::new(slack > 0);
+            if skims { whole.skimming() } else { whole }
+        };
+        let left = keyspaces.into_iter().map(|keyspace| (Arc::downgrade(&keyspace), relocation()));
         let sparse = Sparse::default();
         let mut pass =
             Pass { left: left.collect(), sparse, effort, moved: 0, emptied: 0, begun, reported: 0 };
@@ -158,8 +169,9 @@ impl Defrag {
         self.context.metrics.defrag.effort.store(0, Relaxed);
         self.context.metrics.defrag.current_millis.store(0, Relaxed);
 
-        let outcome =
-            Outcome { gaps_before: before.gaps(), gaps_after: Allocator::read().gaps(), moved: pass.moved };
+        // Keys that stood still have opened no gaps, so moves that have closed none were of no use.
+        let moved = if !is_pressing && usage_of(&self.keyspaces()) == usage { 0 } else { pass.moved };
+        let outcome = Outcome { gaps_before: before.gaps(), gaps_after: Allocator::read().gaps(), moved };
         debug!(?outcome, took = ?begun.elapsed(), effort = pass.effort, "a pass of defragmentation has ended");
         self.backoff.note(outcome, self.started.elapsed());
         true

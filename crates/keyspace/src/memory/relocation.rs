@@ -24,12 +24,18 @@ const ALLOCATIONS_AT_ONCE: u64 = 64;
 const MAX_REBUILT: usize = 4096;
 /// A slot that so many steps in a row have found busy is left to the next pass, or it would keep this one from all slots behind it.
 const MAX_BUSY_STEPS: u32 = 100;
+/// After so many keys in a row have stayed, a [skimming](Relocation::skimming) pass looks at only this part of each table.
+const SETTLED_KEYS: usize = 4096;
+const SKIMMED_PART: usize = 32;
 
 /// One pass over a keyspace.
 #[derive(Debug, Default)]
 pub struct Relocation {
     /// Whether tables also shrink to the size that they would have if their keys had just been loaded.
     fits_tables: bool,
+    skims: bool,
+    /// Keys in a row of which nothing has moved.
+    stayed: usize,
     slot: usize,
     bucket: usize,
     /// Buckets that the slot's table had when `bucket` was reached.
@@ -71,6 +77,12 @@ impl Relocation {
         Self { fits_tables, ..Self::default() }
     }
 
+    /// The same, but while no keys move it only samples them: each costs a cache miss, and the gaps may all lie between tables or
+    /// buffers. It still looks at every table, and may miss a few loose keys among many others.
+    pub fn skimming(self) -> Self {
+        Self { skims: true, ..self }
+    }
+
     /// Whether it has passed all slots.
     pub fn is_over(&self) -> bool {
         self.slot >= SLOTS
@@ -104,13 +116,22 @@ impl Relocation {
             self.within = None;
         }
         let mut grown = self.move_records(&mut slot, is_loose, done);
-        if self.bucket >= self.buckets {
+        if self.bucket >= self.wanted_buckets() {
             grown += self.move_table(keyspace, &mut slot, &mut |address| done.ask(is_loose, address));
             self.leave_slot();
         }
         keyspace.totals.add(Usage::of_bytes(grown));
         // The next step may want the same slot at once, and would get it before a thread that is blocked on it.
         MutexGuard::unlock_fair(slot);
+    }
+
+    /// How many of the slot's buckets are to be looked at. The first ones are a fair sample, since hashes place the keys.
+    fn wanted_buckets(&self) -> usize {
+        if self.skims && self.stayed >= SETTLED_KEYS && self.within.is_none() {
+            self.buckets.div_ceil(SKIMMED_PART)
+        } else {
+            self.buckets
+        }
     }
 
     fn note_busy(&mut self) {
@@ -121,12 +142,17 @@ impl Relocation {
     }
 
     fn leave_slot(&mut self) {
-        *self = Self { slot: self.slot + 1, ..Self::new(self.fits_tables) };
+        *self = Self {
+            slot: self.slot + 1,
+            skims: self.skims,
+            stayed: self.stayed,
+            ..Self::new(self.fits_tables)
+        };
     }
 
     /// Returns by how many bytes the values have grown.
     fn move_records(&mut self, slot: &mut Slot, is_loose: &mut IsLoose<'_>, done: &mut Relocated) -> i64 {
-        let end = self.buckets.min(self.bucket + BUCKETS_AT_ONCE);
+        let end = self.wanted_buckets().min(self.bucket + BUCKETS_AT_ONCE);
         let enough = done.hits + done.misses + ALLOCATIONS_AT_ONCE;
         let mut grown = 0;
         for (_, record) in slot.in_buckets(self.bucket..end) {
@@ -144,6 +170,7 @@ impl Relocation {
                 }
                 done.key_hits += u64::from(self.has_moved);
                 done.key_misses += u64::from(!self.has_moved);
+                self.stayed = if self.has_moved { 0 } else { self.stayed + 1 };
             }
             self.bucket += 1;
             self.within = None;

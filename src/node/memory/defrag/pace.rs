@@ -54,6 +54,11 @@ pub fn effort(live: &Live, waste: u64, allocated: u64) -> Option<u32> {
     Some(least + (f64::from(most - least) * urgency) as u32)
 }
 
+/// Whether so many wasted bytes matter more than processor time: from half of the upper threshold on.
+pub fn is_pressing(live: &Live, waste: u64, allocated: u64) -> bool {
+    waste as f64 * 100.0 / allocated.max(1) as f64 >= f64::from(live.active_defrag_threshold_upper) / 2.0
+}
+
 /// How long to rest after working, to take this percentage of the time.
 pub fn rest(worked: Duration, effort: u32) -> Duration {
     worked * 100u32.saturating_sub(effort) / effort.max(1)
@@ -141,6 +146,12 @@ mod tests {
         assert_eq!(efforts, [None, Some(5), Some(40), Some(75), Some(75)]);
         assert_eq!(effort(&live, 3 * MB, MB), None);
         assert_eq!([5, 50, 75].map(|effort| rest(Duration::from_millis(3), effort).as_millis()), [57, 3, 1]);
+    }
+
+    #[test]
+    fn gaps_press_from_half_of_the_upper_threshold() {
+        let live = live((1, 10), (5, 75));
+        assert_eq!([49, 50].map(|gaps| is_pressing(&live, gaps * MB, 1000 * MB)), [false, true]);
     }
 
     #[test]

@@ -270,3 +270,28 @@ fn a_filter_of_many_layers_moves_in_steps() {
     addresses(&mut filter, true);
     assert!((0..25u32).all(|item| filter.contains(&item.to_le_bytes())));
 }
+
+#[test]
+fn a_skimming_pass_samples_keys_that_stay_and_finds_a_slot_of_loose_ones() {
+    let keyspace = Keyspace::new();
+    let mut locked = Locked::new(&keyspace, &Needs::Everything, 0, 0, &Nobody);
+    for number in 0..40_000 {
+        locked.put_bytes(format!("{{{}}}{number}", number % 40).as_bytes(), b"", Deadline::Never);
+    }
+    drop(locked);
+    let run = |mut pass: Relocation, loose: &[*const u8]| {
+        let mut done = Relocated::default();
+        while !pass.is_over() {
+            pass.step(&keyspace, &mut |address| loose.binary_search(&address).is_ok(), &mut done);
+        }
+        done
+    };
+    assert_eq!(run(Relocation::new(false), &[]).key_misses, 40_000);
+
+    let last = occupied_in(&keyspace).last().unwrap();
+    let mut loose = Vec::from_iter(keyspace.lock(last).iter().map(|record| record.address()));
+    loose.sort_unstable();
+    let done = run(Relocation::new(false).skimming(), &loose);
+    assert!(done.key_hits == 1000 && done.key_misses < 6000, "{done:?}");
+    assert_eq!(done.hits + done.misses - done.key_hits - done.key_misses, 40, "every table is looked at");
+}
