@@ -24,6 +24,7 @@ use tokio::time::{MissedTickBehavior, interval};
 
 use crate::node::memory::reports::tell;
 use crate::server::Server;
+use crate::server::memory::budget::{Fill, Replicas};
 use crate::server::memory::policy::policy;
 
 /// The bus's service number.
@@ -32,6 +33,9 @@ const USES_SERVICE: u8 = 7;
 const PACE: Duration = Duration::from_millis(100);
 /// Records that a node looks at in a step: a third of a millisecond's work, and at worst as much again for each receiver.
 const SWEPT_AT_ONCE: usize = 1 << 14;
+/// The same while no node has used half of its limit. A key's reads between two sweeps are sent as one, so slow sweeps send less.
+/// They do not stop, because a limit may be lowered right after a failover.
+const SWEPT_WITH_ROOM: usize = SWEPT_AT_ONCE / 16;
 /// Steps from the beginning of one sweep to that of the next, at least: a small cache would send its hot keys all the time.
 const STEPS_A_SWEEP: u32 = 10;
 /// Messages that wait to be taken in; further ones are dropped.
@@ -107,12 +111,20 @@ fn send(server: &Server, bus: &Bus, sweeps: &mut BTreeMap<(GroupId, u32), Sweeps
         }
         sweeps.rest = sweeps.rest.saturating_sub(1);
     }
-    let budget = SWEPT_AT_ONCE / sweeps.values().filter(|sweeps| sweeps.current.is_some()).count().max(1);
+    let peers = server.budget.peers.load();
+    let replicas = Replicas { shards: &shards, view: Some(&view), budget: &server.budget };
+    let budget = swept_at_once(replicas.fills(live.maxmemory, &peers))
+        / sweeps.values().filter(|sweeps| sweeps.current.is_some()).count().max(1);
     for (((id, _), shard), sweeps) in databases.iter().zip(sweeps.values_mut()) {
-        let Some(message) = sweeps.step(shard, budget, only_tokens) else { continue };
+        let Some(message) = sweeps.step(shard, budget.max(1), only_tokens) else { continue };
         let replicas = view.topology.shards.get(id).into_iter().flat_map(|shard| shard.copies.keys());
         replicas.for_each(|node| tell(bus, &view, *node, (Lane::Messages, USES_SERVICE), message.clone()));
     }
+}
+
+/// Records for one step, where the nodes that share a shard with this one are so full.
+fn swept_at_once<'a>(mut fills: impl Iterator<Item = Fill<'a>>) -> usize {
+    if fills.any(|fill| fill.used >= fill.limit / 2) { SWEPT_AT_ONCE } else { SWEPT_WITH_ROOM }
 }
 
 impl Sweeps {
@@ -129,5 +141,19 @@ impl Sweeps {
         });
         self.current.take_if(|_| is_over);
         (message.len() > empty).then(|| message.into())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::server::memory::pressure::Pressure;
+
+    #[test]
+    fn sweeps_are_slow_until_any_node_is_half_full() {
+        let pressure = Pressure::default();
+        let fill = |limit| Fill { limit, used: 100, peer: None, pressure: &pressure };
+        assert_eq!(swept_at_once([900, 210].into_iter().map(fill)), SWEPT_WITH_ROOM);
+        assert_eq!(swept_at_once([900, 200].into_iter().map(fill)), SWEPT_AT_ONCE);
     }
 }
