@@ -295,6 +295,7 @@ fn check_health(server: &Arc<Server>, cluster: Option<&ClusterTask>) -> Result<(
 
 /// Starts expiry, eviction and defragmentation. On a single node each thread that may set deadlines may have to help with expiry too.
 fn keep_memory(server: &Arc<Server>, cluster: Option<&ClusterTask>) -> Result<(), String> {
+    slotcast_base::chores::start();
     let (bus, behind) = (cluster.map(|cluster| cluster.bus.clone()), Arc::new(Notify::new()));
     let workers = cluster.map(|cluster| cluster.workers.clone()).unwrap_or_default();
     spawn_boxed(reclaimer::reclaim(server.clone(), bus.clone(), workers, behind.clone()));

@@ -10,6 +10,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use slotcast_base::chores::{self, Chore};
 use slotcast_base::time::Clock;
 use slotcast_cluster::directory::lock;
 use slotcast_config::Config;
@@ -195,7 +196,7 @@ pub async fn save_now(server: &Server) -> Result<(), String> {
         own_directory(&config).map_err(|error| error.to_string())?;
         // The file gets no key of an unfinished import.
         let saved = Some(first.changes()).filter(|_| !first.import.is_active());
-        save(&first, &path, now)?;
+        chores::measure(Chore::Snapshots, || save(&first, &path, now))?;
         // The next start would prefer it.
         abandoned.iter().try_for_each(Folder::remove_abandoned).map(|()| saved)
     });

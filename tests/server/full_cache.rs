@@ -76,6 +76,7 @@ fn the_gaps_of_removed_keys_are_closed_unless_that_is_switched_off() {
     let after = cache.info(node.port);
     assert!(figure(&after, "active_defrag_key_hits") > kept.len() / 2, "{after}");
     assert!(figure(&after, "total_active_defrag_time") > 0, "{after}");
+    assert!(after.contains("used_cpu_defrag:") && !after.contains("used_cpu_defrag:0.000000"), "{after}");
     assert!(cache.each("GET", &kept, &[]) == values);
 }
 

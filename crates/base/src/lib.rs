@@ -4,6 +4,7 @@
 
 #[cfg(feature = "broken")]
 pub mod broken;
+pub mod chores;
 pub mod codec;
 pub mod durable;
 pub mod glob;

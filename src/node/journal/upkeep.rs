@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::time::Duration;
 
+use slotcast_base::chores::{self, Chore};
 use slotcast_base::shrinkage::Settling;
 use slotcast_base::time::Millis;
 use slotcast_base::timed_io::TimedIo;
@@ -113,7 +114,7 @@ async fn rewrite_now(server: &Server) -> Result<(), String> {
             .await
             .map_err(|why| format!("the last log makes way only when the keys are saved: {why}"))?;
     }
-    apart(move || rewrite(&config, &first)).await??;
+    apart(move || chores::measure(Chore::Snapshots, || rewrite(&config, &first))).await??;
     info!("the append-only log is rewritten");
     Ok(())
 }

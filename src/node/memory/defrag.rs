@@ -15,6 +15,7 @@ use std::sync::{Arc, Weak};
 use std::thread::{sleep, yield_now};
 use std::time::{Duration, Instant};
 
+use slotcast_base::chores::{self, Chore};
 use slotcast_event_loop::class::Class;
 use slotcast_keyspace::Keyspace;
 use slotcast_keyspace::memory::discard;
@@ -38,6 +39,8 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 const IDLE_LOOK_INTERVAL: Duration = Duration::from_secs(1);
 /// Work between two rests. It is short for the sake of requests that wait for this thread's core.
 const SLICE: Duration = Duration::from_micros(100);
+/// Slices of one step in the node's budget. Chores take turns by steps, so a single slice would get little beside a snapshot's chunk.
+const SLICES_A_STEP: u64 = 16;
 /// A pass returns free pages to the system whenever it has emptied slabs of so many bytes. That takes several times as long as
 /// moving the keys, and the allocator's own thread would do it without a rest.
 const PURGE_BYTES: usize = 256 << 10;
@@ -96,6 +99,9 @@ struct Pass {
     sparse: Sparse,
     /// Percent of a core. It only rises, as in Redis: slabs become free towards the end of a pass.
     effort: u32,
+    /// Whether the gaps have been too large for the node's budget to hold it back. That lasts too.
+    is_pressing: bool,
+    slices: u64,
     /// Bytes.
     moved: u64,
     /// Bytes of the slabs that it has emptied since the last purge.
@@ -103,6 +109,18 @@ struct Pass {
     begun: Instant,
     /// Milliseconds since then that the metrics have.
     reported: u64,
+}
+
+impl Pass {
+    /// Returns the rest that the node's budget asks for.
+    fn note_slice(&mut self) -> Duration {
+        self.slices += 1;
+        if !self.slices.is_multiple_of(SLICES_A_STEP) {
+            return Duration::ZERO;
+        }
+        chores::measure_thread(Chore::Defrag);
+        chores::rest(Chore::Defrag, self.is_pressing)
+    }
 }
 
 fn usage_of(keyspaces: &[Arc<Keyspace>]) -> Usage {
@@ -113,7 +131,8 @@ impl Defrag {
     fn run(mut self) {
         loop {
             if !self.pass_if_due() {
-                sleep(LOOK_INTERVAL);
+                chores::measure_thread(Chore::Defrag);
+                sleep(LOOK_INTERVAL.max(chores::rest(Chore::Defrag, false)));
             }
         }
     }
@@ -157,8 +176,17 @@ impl Defrag {
         };
         let left = keyspaces.into_iter().map(|keyspace| (Arc::downgrade(&keyspace), relocation()));
         let sparse = Sparse::default();
-        let mut pass =
-            Pass { left: left.collect(), sparse, effort, moved: 0, emptied: 0, begun, reported: 0 };
+        let mut pass = Pass {
+            left: left.collect(),
+            sparse,
+            effort,
+            is_pressing,
+            slices: 0,
+            moved: 0,
+            emptied: 0,
+            begun,
+            reported: 0,
+        };
 
         keep_spares(false);
         while !pass.left.is_empty() && self.adjust(&mut pass) {
@@ -185,6 +213,7 @@ impl Defrag {
         let (least, most) = effort_bounds(&live);
         let due = effort(&live, gaps, allocator.allocated).unwrap_or(least);
         pass.effort = pass.effort.max(due).min(most);
+        pass.is_pressing |= is_pressing(&live, gaps, allocator.allocated);
         pass.sparse.follow(&size_classes(), self.backoff.is_thorough());
         self.context.metrics.defrag.effort.store(pass.effort.into(), Relaxed);
         live.activedefrag
@@ -196,7 +225,8 @@ impl Defrag {
             let begun = Instant::now();
             let done = self.work_slice(pass, begun + SLICE);
             let ended = Instant::now();
-            let due = rest((ended - begun).min(LONGEST_SLICE), pass.effort);
+            let owed = pass.note_slice();
+            let due = rest((ended - begun).min(LONGEST_SLICE), pass.effort).max(owed);
             if pass.left.last().is_some_and(|(_, relocation)| relocation.is_held_up()) {
                 sleep(due.max(BUSY_REST));
             } else if due > overslept {

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt;
+use slotcast_base::chores::{self, Chore};
 use slotcast_base::codec::{Malformed, put_u32, read_u32};
 use slotcast_base::id::{GroupId, NodeId};
 use slotcast_keyspace::memory::slot::Position;
@@ -68,9 +69,16 @@ pub async fn share(server: Arc<Server>, bus: Bus) {
     loop {
         tokio::select! {
             biased;
-            _ = steps.tick() => send(&server, &bus, &mut sweeps),
+            _ = steps.tick() => {
+                chores::measure(Chore::AccessTimes, || send(&server, &bus, &mut sweeps));
+                // The rest also pays for the messages that were received, which never wait.
+                let rest = chores::rest(Chore::AccessTimes, false);
+                if rest > PACE {
+                    steps.reset_after(rest);
+                }
+            }
             Some(message) = incoming.recv() => {
-                if receive(&server, &message).is_err() {
+                if chores::measure(Chore::AccessTimes, || receive(&server, &message)).is_err() {
                     tracing::error!("another node's uses of keys don't decode: nodes of different versions?");
                 }
                 tokio::task::yield_now().await;

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use openraft::async_runtime::WatchReceiver;
 use openraft::{Raft, RaftMetrics, ServerState};
 use parking_lot::{Mutex, RwLock};
+use slotcast_base::chores::Haste;
 use slotcast_base::id::{GroupId, NodeId};
 use slotcast_base::suspend::was_suspended;
 use slotcast_event_loop::class::Class;
@@ -34,6 +35,7 @@ use crate::storage::kept::Kept;
 use crate::storage::log_store::LogStore;
 use crate::storage::pulling::Pulling;
 use crate::storage::snapshot_file::SnapshotDir;
+use crate::storage::snapshot_file::writer::Pace;
 use crate::storage::state_machine::Adapter;
 use crate::workers::Strand;
 
@@ -208,6 +210,7 @@ impl Inside {
 
     /// Writes a cut of the machine, made as soon as it can be had, to disk; the last index in it.
     pub async fn save_snapshot(&self, demand: Demand) -> Result<u64, GroupError> {
+        let _haste = (demand == Demand::Awaited).then(Haste::begin);
         let Some((dir, _turn)) = self.kept.turn_to_save().await else {
             return Err(GroupError::Refused("this node keeps nothing on disk".into()));
         };
@@ -222,9 +225,19 @@ impl Inside {
     async fn write_snapshot(&self, dir: &SnapshotDir, patience: Duration) -> Result<u64, GroupError> {
         self.kept.note_cut();
         let (meta, cut) = self.cut(patience).await?;
-        let is_urgent =
-            || self.kept.budget.is_compaction_due() || self.kept.is_hurried.load(Ordering::Relaxed);
-        let bytes = dir.save(&meta, cut, is_urgent).await?;
+        let logged = || self.log.behind_it().map_or(0, |(wal, _)| wal.written());
+        // The log stays until the snapshot is written, so the budget may add only so much to the disk and to the next start.
+        let most_logged = logged() + self.kept.next_bytes() / 2;
+        let pace = || {
+            if self.kept.budget.is_compaction_due() || self.kept.is_hurried.load(Ordering::Relaxed) {
+                Pace::Urgent
+            } else if logged() > most_logged {
+                Pace::Steady
+            } else {
+                Pace::Budgeted
+            }
+        };
+        let bytes = dir.save(&meta, cut, pace).await?;
         let index = meta.last_log_id.map_or(0, |id| id.index);
         self.kept.note_saved(index, bytes);
         Ok(index)

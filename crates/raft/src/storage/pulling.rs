@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use slotcast_base::chores::{self, Chore};
 
 use crate::machine::{Cut, CutLost};
 use crate::workers::{Strand, Workers};
@@ -30,7 +31,9 @@ impl Pulling {
             true => tokio::task::yield_now().await,
             false => tokio::time::sleep(pause).await,
         }
-        let pulled = self.cut.call(|cut| (next_chunks(cut), cut.size_hint().0 > 0)).await;
+        let step =
+            |cut: &mut Cut| (chores::measure(Chore::Snapshots, || next_chunks(cut)), cut.size_hint().0 > 0);
+        let pulled = self.cut.call(step).await;
         let (chunks, has_backlog) = pulled.ok_or(CutLost("the node is stopping"))?;
         self.has_backlog = has_backlog;
         chunks

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use slotcast_base::chores::Haste;
 use slotcast_base::shrinkage::{Need, Settling};
 use slotcast_net::bus::Bus;
 use tokio::time::sleep_until;
@@ -61,6 +62,7 @@ async fn compact(mut members: Vec<Arc<Inside>>, need: Need, demand: Demand) {
         need.at_start >> 20,
         need.data.current >> 20
     );
+    let _haste = Haste::begin();
     // First, so that the snapshots cover all of that file.
     if let Err(error) = wal.end_segment().await {
         tracing::debug!(%error, "the log's last file stays");

@@ -66,6 +66,7 @@ pub struct Facts {
     pub event_loop: slotcast_event_loop::Figures,
     /// The processor time of each serial stage, if that is measured.
     pub stages: Vec<(String, std::time::Duration)>,
+    pub chores: Vec<(&'static str, Duration)>,
     pub max_memory: u64,
     /// The limit during an import, and the bytes of keys that the machine bears; 0: none, or unknown.
     pub import_limit: u64,
@@ -259,6 +260,7 @@ impl Facts {
         self.defrag_current_millis = metrics.defrag.current_millis.load(Relaxed);
         self.defrag_effort = metrics.defrag.effort.load(Relaxed);
         self.event_loop = slotcast_event_loop::figures();
+        self.chores = slotcast_base::chores::spent();
         self.stages = slotcast_event_loop::stage::times();
         self.evicted_clients = metrics.evicted_clients.count();
         self.early_fills = metrics.early_fills.count();

@@ -248,6 +248,9 @@ fn cpu(facts: &Facts) -> Vec<(String, String)> {
         "used_cpu_sys": format!("{:.6}", facts.vitals.cpu_system),
         "used_cpu_user": format!("{:.6}", facts.vitals.cpu_user),
     };
+    for (chore, time) in &facts.chores {
+        lines.push((format!("used_cpu_{chore}"), format!("{:.6}", time.as_secs_f64())));
+    }
     for (stage, time) in &facts.stages {
         lines.push((format!("stage_cpu_us_{stage}"), time.as_micros().to_string()));
     }

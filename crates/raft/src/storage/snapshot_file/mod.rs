@@ -345,6 +345,7 @@ mod tests {
     use crate::runtime::types::{LogId, TypeConfig};
     use crate::storage::pulling::Pulling;
     use crate::storage::records::RECORD_HEAD;
+    use crate::storage::snapshot_file::writer::Pace;
     use crate::wal::disk::Directory;
     use crate::workers::Workers;
 
@@ -410,7 +411,7 @@ mod tests {
         let scratch = Scratch::new();
         let (former, heir) = (scratch.dir(), scratch.dir_of(1 << 60));
         let disk = Directory::open(&scratch.0.join("snapshots"), &std::env::temp_dir()).unwrap();
-        former.save(&meta(5), cut(&["old"]), || false).await.unwrap();
+        former.save(&meta(5), cut(&["old"]), || Pace::Steady).await.unwrap();
         let proposal = Proposal { bytes: "last".into(), local: None };
         let rest = [EntryPayload::Blank, EntryPayload::Normal(proposal)].into_iter().zip(6..);
         let rest: Vec<Entry> =
@@ -424,7 +425,7 @@ mod tests {
             assert_eq!(scratch.names(), ["3-77-5-00000000000000ab.snap"]);
         }
         heir.found(&meta(5), cut(&["old"]), rest.clone()).await.unwrap();
-        former.save(&meta(6), cut(&["new"]), || false).await.unwrap();
+        former.save(&meta(6), cut(&["new"]), || Pace::Steady).await.unwrap();
         for _ in 0..2 {
             let (loaded, behind) = heir.load(&mut *gathering(|_| Ok(()))()).unwrap().unwrap();
             assert_eq!((loaded, format!("{behind:?}")), (meta(5), format!("{rest:?}")));
@@ -436,7 +437,7 @@ mod tests {
     async fn a_file_that_was_shortened_lengthened_or_changed_anywhere_is_refused() {
         let scratch = Scratch::new();
         let dir = scratch.dir();
-        dir.save(&meta(5), cut(&["some", "chunks"]), || false).await.unwrap();
+        dir.save(&meta(5), cut(&["some", "chunks"]), || Pace::Steady).await.unwrap();
         let path = scratch.0.join("snapshots/3-77-5-00000000000000ab.snap");
         let whole = fs::read(&path).unwrap();
         let refused = |bytes: &[u8]| {
@@ -464,7 +465,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn another_members_file_under_this_ones_name_is_refused() {
         let scratch = Scratch::new();
-        scratch.dir_of(78).save(&meta(5), cut(&["a"]), || false).await.unwrap();
+        scratch.dir_of(78).save(&meta(5), cut(&["a"]), || Pace::Steady).await.unwrap();
         let names = ["3-78-5-00000000000000ab.snap", "3-77-5-00000000000000ab.snap"]
             .map(|name| scratch.0.join("snapshots").join(name));
         fs::rename(&names[0], &names[1]).unwrap();

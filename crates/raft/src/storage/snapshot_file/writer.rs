@@ -3,7 +3,7 @@
 //! An [`Unfinished`] file takes chunks under a provisional name. It is synced as it grows, because one sync of gigabytes would
 //! hold up the log's. A [`Finished`] file is all on disk; publishing renames it and then removes the older ones.
 //!
-//! If the disk blocks, blocking threads do the writing. The chunks are pulled at a set pace.
+//! If the disk blocks, blocking threads do the writing. The chunks are pulled at the caller's [`Pace`].
 
 use std::io;
 use std::sync::Arc;
@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use slotcast_base::chores::{self, Chore};
 use tokio::runtime::Handle;
 use tokio::sync::OwnedSemaphorePermit;
 
@@ -27,6 +28,8 @@ use crate::wal::disk::{Disk, DiskFile, SHORTAGE_PAUSE, is_shortage};
 /// Between two chunks of a cut on their way to disk: a shard of 2 million keys takes six seconds. Nobody waits for it, and
 /// the log wants the disk too.
 const PAUSE: Duration = Duration::from_millis(2);
+/// The budget stretches that pause up to this. Writers that begin to fill the cut's buffer meanwhile must not lose their patience.
+const MAX_PAUSE: Duration = Duration::from_millis(50);
 /// Bytes written between two syncs.
 const SYNC_EVERY: usize = 8 << 20;
 
@@ -34,32 +37,43 @@ const SYNC_EVERY: usize = 8 << 20;
 const SUCCEEDED: CutLost = CutLost("a later member of its group has one on this disk");
 const BUSY: CutLost = CutLost("earlier ones still wait for the disk");
 
+/// How fast a cut is written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Pace {
+    /// Within the node's [budget](chores), unless chunks pile up in memory.
+    Budgeted,
+    /// With a short pause between two chunks.
+    Steady,
+    /// Without a pause.
+    Urgent,
+}
+
 impl SnapshotDir {
-    /// Writes a cut, paced unless it `is_urgent`, in the place of earlier ones. `meta` says what it covers. Returns its length.
+    /// Writes a cut, at a pace that may change, in the place of earlier ones. `meta` says what it covers. Returns its length.
     pub async fn save(
         &self,
         meta: &SnapshotMeta,
         cut: Pulling,
-        is_urgent: impl Fn() -> bool,
+        pace: impl Fn() -> Pace,
     ) -> Result<u64, SnapshotError> {
-        let file = self.written(cut, is_urgent).await?.finish(meta.clone()).await?;
+        let file = self.written(cut, pace).await?.finish(meta.clone()).await?;
         let bytes = file.bytes;
         file.publish().await.map(|()| bytes)
     }
 
     /// A file with all chunks of a cut.
-    async fn written(
-        &self,
-        mut cut: Pulling,
-        is_urgent: impl Fn() -> bool,
-    ) -> Result<Unfinished, SnapshotError> {
+    async fn written(&self, mut cut: Pulling, pace: impl Fn() -> Pace) -> Result<Unfinished, SnapshotError> {
         let mut file = self.begin()?;
+        let mut piles_up = false;
         loop {
-            let pause = if is_urgent() { Duration::ZERO } else { PAUSE };
+            let pace = pace();
+            let rest = chores::rest(Chore::Snapshots, piles_up || pace != Pace::Budgeted);
+            let pause = if pace == Pace::Urgent { Duration::ZERO } else { rest.clamp(PAUSE, MAX_PAUSE) };
             let chunks = cut.pull(pause).await.map_err(SnapshotError::Lost)?;
             if chunks.is_empty() {
                 return Ok(file);
             }
+            piles_up = chunks.len() > 1;
             file = file.add(CHUNK, chunks).await?;
         }
     }
@@ -72,7 +86,7 @@ impl SnapshotDir {
         cut: Pulling,
         rest: Vec<Entry>,
     ) -> Result<(), SnapshotError> {
-        let mut file = self.written(cut, || false).await?;
+        let mut file = self.written(cut, || Pace::Steady).await?;
         for entry in rest {
             file = file.add(ENTRY, vec![placed(&entry)]).await?;
         }
@@ -139,7 +153,9 @@ impl Unfinished {
         let dir = self.dir.clone();
         dir.blocking(move || {
             let mut file = self;
-            bodies.into_iter().try_for_each(|body| file.append(kind, &body))?;
+            chores::measure(Chore::Snapshots, || {
+                bodies.into_iter().try_for_each(|body| file.append(kind, &body))
+            })?;
             Ok(file)
         })
         .await
@@ -307,19 +323,19 @@ mod tests {
         let scratch = Scratch::new();
         let dir = scratch.dir();
         assert!(load(&dir).unwrap().0.is_none(), "nothing there yet, the directory neither");
-        dir.save(&meta(5), cut(&["old"]), || false).await.unwrap();
-        dir.save(&meta(9), cut(&["new", "est"]), || false).await.unwrap();
+        dir.save(&meta(5), cut(&["old"]), || Pace::Steady).await.unwrap();
+        dir.save(&meta(9), cut(&["new", "est"]), || Pace::Steady).await.unwrap();
         let (loaded, chunks) = load(&dir).unwrap();
         assert_eq!((loaded, chunks), (Some(meta(9)), vec!["new".into(), "est".into()]));
         assert_eq!(scratch.names(), ["3-77-9-00000000000000ab.snap"]);
-        dir.save(&meta(7), cut(&["late"]), || false).await.unwrap();
+        dir.save(&meta(7), cut(&["late"]), || Pace::Steady).await.unwrap();
         removals(&dir).await;
         assert_eq!(scratch.names(), ["3-77-9-00000000000000ab.snap"], "an older one does not replace it");
         let successor = scratch.dir_of(78);
         assert!(load(&successor).unwrap().0.is_none(), "another member's is not mine");
-        successor.save(&meta(2), cut(&["again"]), || false).await.unwrap();
+        successor.save(&meta(2), cut(&["again"]), || Pace::Steady).await.unwrap();
         assert_eq!(scratch.names(), ["3-78-2-00000000000000ab.snap"], "a successor's replaces it");
-        let skipped = dir.save(&meta(10), cut(&["too late"]), || false).await;
+        let skipped = dir.save(&meta(10), cut(&["too late"]), || Pace::Steady).await;
         assert!(matches!(skipped, Err(SnapshotError::Lost(SUCCEEDED))), "what is not kept is no success");
         removals(&dir).await;
         assert_eq!(scratch.names(), ["3-78-2-00000000000000ab.snap"], "and not the other way round");
@@ -331,7 +347,7 @@ mod tests {
         let dir = scratch.dir();
         let lost: Cut = Box::new([Ok(Bytes::from_static(b"a")), Err(CutLost("for a test"))].into_iter());
         let lost = Pulling::new(lost, Workers::default());
-        assert!(matches!(dir.save(&meta(5), lost, || false).await, Err(SnapshotError::Lost(_))));
+        assert!(matches!(dir.save(&meta(5), lost, || Pace::Steady).await, Err(SnapshotError::Lost(_))));
         drop(dir.begin().unwrap().write(Bytes::from_static(b"a")).await.unwrap());
         removals(&dir).await;
         assert_eq!(scratch.names(), Vec::<String>::new());
