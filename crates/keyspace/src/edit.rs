@@ -8,7 +8,7 @@ use slotcast_base::version;
 use slotcast_wire::slot::SLOTS;
 use smallvec::SmallVec;
 
-use crate::effect::{Change, Effect, Key};
+use crate::effect::{Change, Effect, Key, Scope};
 use crate::event::FIELDS_EXPIRED;
 use crate::locked::{Deadline, Execution, Held, Locked, WrongType};
 use crate::memory::discard::discard;
@@ -129,6 +129,21 @@ impl Locked<'_> {
             None => (false, None),
         });
         edited.flatten().ok_or(WrongType)
+    }
+
+    /// [`Locked::edit`] for a change that can serve only some of the requests that wait for the key.
+    pub fn edit_within<T: Typed, R>(
+        &mut self,
+        key: &[u8],
+        within: Scope,
+        f: impl FnOnce(&mut T) -> (bool, R),
+    ) -> Result<R, WrongType> {
+        let earlier = self.effects.len();
+        let result = self.edit(key, f);
+        if let [Effect::Key { scope, .. }] = &mut self.effects[earlier..] {
+            *scope = within;
+        }
+        result
     }
 
     /// Removes a key; whether it was there.
@@ -388,14 +403,14 @@ impl Locked<'_> {
         self.tally.add(added - old + Usage::of_bytes(table));
         keyspace.deadlines.note((at, hash), replaced.as_ref().and_then(Record::lasts_until), lasts, now);
         if let Some(key) = noted {
-            self.effects.push(Effect::Key { slot: at, key, change: Change::Set });
+            self.effects.push(Effect::Key { slot: at, key, change: Change::Set, scope: Scope::All });
         }
         replaced.map(|old| old.is_lapsed(now))
     }
 
     fn note(&mut self, slot: u16, key: &[u8], change: Change) {
         if self.audience.cares_for(key) {
-            self.effects.push(Effect::Key { slot, key: Key::from_slice(key), change });
+            self.effects.push(Effect::Key { slot, key: Key::from_slice(key), change, scope: Scope::All });
         }
     }
 }

@@ -22,6 +22,8 @@ pub enum Effect {
         key: Key,
         /// In which way.
         change: Change,
+        /// Which blocked requests it may serve.
+        scope: Scope,
     },
     /// Every key went (FLUSHALL, or a snapshot replaced the state).
     Flushed,
@@ -35,6 +37,17 @@ impl Effect {
             Effect::Flushed => None,
         }
     }
+}
+
+/// Which of the requests that wait for a key may be served after its change. Invalidations ignore this.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Scope {
+    /// Any of them.
+    All,
+    /// Those of one consumer group: the rest of the stream is as it was.
+    Group(Box<[u8]>),
+    /// None: entries were only removed or acknowledged.
+    Nobody,
 }
 
 /// Who would be told of effects.

@@ -1,6 +1,7 @@
 //! What a request waits for that wants an element or an entry (BLPOP … BZMPOP, XREAD, XREADGROUP), for how long, and how an
 //! element is given back that its client did not take any more. Whose turn it is, `shard::blocking::waiters` knows.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use slotcast_base::id::StreamId;
@@ -18,12 +19,16 @@ use crate::error::CommandError;
 use crate::spec::{Command, Flags};
 use crate::stream::{Reading, before_newest, id};
 
+/// Blocks of a stream in which unread entries are counted, for a group that keeps no count. Further entries get their turns when these
+/// are handed out.
+const COUNTED_BLOCKS: usize = 64;
+
 /// See the module's documentation.
 pub struct Awaited {
     /// The keys, in the request's order.
     pub keys: SmallVec<[Box<[u8]>; 1]>,
     /// Requests with the same one compete for what a key has.
-    pub queue: Box<[u8]>,
+    pub queue: Arc<[u8]>,
     /// The least idle time of `XREADGROUP … CLAIM`.
     pub claim: Option<Millis>,
     what: What,
@@ -69,8 +74,8 @@ impl Awaited {
         };
         let queue = match &what {
             What::Elements(type_name) => type_name.as_bytes().into(),
-            What::Entries(_) => Box::default(),
-            What::Unread(group, _) => [b"group ", &**group].concat().into(),
+            What::Entries(_) => Arc::default(),
+            What::Unread(group, _) => queue_of_group(group),
         };
         let mut keys = SmallVec::<[Box<[u8]>; 1]>::new();
         for spec in command.keys.iter().filter(|spec| spec.flags != "RW INSERT") {
@@ -103,34 +108,43 @@ impl Awaited {
         Some(delivered.min(locked.now()))
     }
 
+    /// The id behind which an XREAD reads a key.
+    pub fn reads_behind(&self, key: &[u8]) -> Option<StreamId> {
+        let What::Entries(ids) = &self.what else { return None };
+        let key_at = |place: usize| self.keys.get(place).map(|key| &**key);
+        let (place, after) = ids.get(ids.partition_point(|(place, _)| key_at(*place) < Some(key)))?;
+        (key_at(*place) == Some(key)).then_some(*after)
+    }
+
     /// How many requests that wait for this can be served by a key, without claiming.
     pub fn served_by(&self, locked: &Locked<'_>, key: &[u8]) -> usize {
         let Some(value) = locked.live(key).map(|record| record.value()) else {
-            // A group that is gone is an answer too.
-            return usize::from(matches!(self.what, What::Unread(..)));
+            // A group that is gone is an answer for all its waiters.
+            return if matches!(self.what, What::Unread(..)) { usize::MAX } else { 0 };
         };
         match &self.what {
             What::Elements(type_name) if value.type_name() == *type_name => value.len(),
             What::Elements(_) => 0,
-            What::Entries(ids) => {
-                let key_at = |place: usize| self.keys.get(place).map(|key| &**key);
-                let first = ids.partition_point(|(place, _)| key_at(*place) < Some(key));
-                let found = ids.get(first).filter(|(place, _)| key_at(*place) == Some(key));
-                let has_more = |stream: &Stream| found.is_some_and(|(_, after)| has_behind(stream, *after));
+            What::Entries(_) => {
+                let has_more =
+                    |stream: &Stream| self.reads_behind(key).is_some_and(|after| has_behind(stream, after));
                 if value.of::<Stream>().is_some_and(has_more) { usize::MAX } else { 0 }
             }
             What::Unread(group, count) => {
                 let Some((stream, group)) =
                     value.of::<Stream>().and_then(|stream| Some((stream, stream.group(group)?)))
                 else {
-                    return 1;
+                    return usize::MAX;
                 };
                 if !has_behind(stream, group.last) {
                     return 0;
                 }
                 // At most: some may have been removed. Who finds nothing keeps its place.
-                let unread = group.read.map_or(1, |read| stream.marks().added.saturating_sub(read));
-                (unread as usize).min(value.len()).div_ceil((*count).max(1)).max(1)
+                let unread = match group.read {
+                    Some(read) => stream.marks().added.saturating_sub(read) as usize,
+                    None => stream.count_behind(group.last, COUNTED_BLOCKS),
+                };
+                unread.min(value.len()).div_ceil((*count).max(1)).max(1)
             }
         }
     }
@@ -149,6 +163,11 @@ impl Awaited {
         }
         Ok(())
     }
+}
+
+/// The [`Awaited::queue`] of a consumer group.
+pub fn queue_of_group(group: &[u8]) -> Arc<[u8]> {
+    b"group ".iter().chain(group).copied().collect()
 }
 
 /// Whether a stream has entries behind an id. Its last id doesn't tell: that entry may be gone.

@@ -14,6 +14,7 @@ pub(crate) mod stream_removal;
 use slotcast_base::id::StreamId;
 use slotcast_base::time::Millis;
 use slotcast_base::version::{self, NEWEST};
+use slotcast_keyspace::effect::Scope;
 use slotcast_keyspace::event::{Class, Event};
 use slotcast_keyspace::locked::Locked;
 use slotcast_keyspace::types::collection::Collection;
@@ -393,7 +394,7 @@ fn xtrim(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcom
     else {
         return Err(CommandError::SYNTAX);
     };
-    let trimmed = edit(keys, args.at(1), |stream| {
+    let trimmed = edit(keys, args.at(1), Scope::Nobody, |stream| {
         let trimmed = stream.trim_with(keep, most, how);
         (trimmed > 0, trimmed)
     })?;
@@ -405,12 +406,13 @@ fn xtrim(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcom
 pub fn edit<R>(
     keys: &mut Locked<'_>,
     key: &[u8],
+    scope: Scope,
     f: impl FnOnce(&mut Stream) -> (bool, R),
 ) -> Result<Option<R>, CommandError> {
     if keys.get::<Stream>(key)?.is_none() {
         return Ok(None);
     }
-    Ok(Some(keys.edit(key, f)?))
+    Ok(Some(keys.edit_within(key, scope, f)?))
 }
 
 fn xdel(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
@@ -421,7 +423,7 @@ fn xdel(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome
         }
         ids => ids?,
     };
-    let removed = edit(keys, args.at(1), |stream| {
+    let removed = edit(keys, args.at(1), Scope::Nobody, |stream| {
         let removed = ids.into_iter().filter(|id| stream.remove(*id)).count();
         (removed > 0, removed)
     })?;
@@ -468,7 +470,7 @@ fn xsetid(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outco
     }
     let deleted = deleted.filter(|deleted| *deleted != StreamId::MIN).unwrap_or(now.deleted);
     let marks = Marks { last, added: added.unwrap_or(now.added), deleted };
-    edit(keys, args.at(1), |stream| (true, stream.set_marks(marks)))?;
+    edit(keys, args.at(1), Scope::All, |stream| (true, stream.set_marks(marks)))?;
     reply.ok();
     Ok(())
 }

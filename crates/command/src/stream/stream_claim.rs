@@ -2,6 +2,7 @@
 
 use slotcast_base::id::StreamId;
 use slotcast_base::time::Millis;
+use slotcast_keyspace::effect::Scope;
 use slotcast_keyspace::locked::Locked;
 use slotcast_keyspace::types::stream::Stream;
 use slotcast_wire::args::Args;
@@ -122,7 +123,7 @@ fn xclaim(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outco
     let idle = idle_time(args.at(4), "XCLAIM")?;
     let claim = Claim::parse(args, now)?;
     let (mark, mut claimed, mut room, mut joined) = (reply.mark(), 0, Room::default(), false);
-    let written = edit(keys, key, |stream| {
+    let written = edit(keys, key, Scope::Group(name.into()), |stream| {
         stream.edit_group(name, |group| {
             group.last = claim.last.map_or(group.last, |last| last.max(group.last));
             joined = caller.join(group);
@@ -199,7 +200,7 @@ fn xautoclaim(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> O
     }
     reply.array(3);
     let mut joined = false;
-    let written = edit(keys, key, |stream| {
+    let written = edit(keys, key, Scope::Group(name.into()), |stream| {
         stream.edit_group(name, |group| joined = caller.join(group));
         let pending = stream.group(name).into_iter().flat_map(|group| group.pending(start, StreamId::MAX));
         let mut looked = pending.take(count * LOOKS + 1);

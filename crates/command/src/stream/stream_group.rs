@@ -3,6 +3,7 @@
 use slotcast_base::id::StreamId;
 use slotcast_base::time::Millis;
 use slotcast_base::version;
+use slotcast_keyspace::effect::Scope;
 use slotcast_keyspace::event::{Class, Event};
 use slotcast_keyspace::locked::Locked;
 use slotcast_keyspace::types::consumer_group::{Activity, Consumer, Group, Pending};
@@ -166,7 +167,9 @@ fn create(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outco
     if keys.get::<Stream>(key)?.is_some_and(|stream| stream.group(name).is_some()) {
         return Err(CommandError::text("BUSYGROUP Consumer Group name already exists"));
     }
-    keys.edit(key, |stream: &mut Stream| {
+    // A new stream may replace an expired one, whose groups then are gone.
+    let scope = if keys.is_absent(key) { Scope::All } else { Scope::Group(name.into()) };
+    keys.edit_within(key, scope, |stream: &mut Stream| {
         if let Some(retention) = initial {
             stream.set_producers(Producers::new(retention));
         }
@@ -183,7 +186,7 @@ fn edit_group<R>(
     f: impl FnOnce(&mut Group) -> (bool, R),
 ) -> Result<R, CommandError> {
     let (key, name) = (args.at(2), args.at(3));
-    let edited = edit(keys, key, |stream| match stream.edit_group(name, f) {
+    let edited = edit(keys, key, Scope::Group(name.into()), |stream| match stream.edit_group(name, f) {
         Some((changed, result)) => (changed, Some(result)),
         None => (false, None),
     })?;
@@ -198,7 +201,7 @@ fn setid(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcom
 }
 
 fn destroy(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
-    let destroyed = edit(keys, args.at(2), |stream| {
+    let destroyed = edit(keys, args.at(2), Scope::Group(args.at(3).into()), |stream| {
         let destroyed = stream.remove_group(args.at(3));
         (destroyed, destroyed)
     })?;
@@ -311,7 +314,7 @@ fn xreadgroup(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> O
     let (mark, mut found, mut room) = (reply.mark(), 0, Room::default());
     let caller = Caller::new(keys, consumer);
     for (key, wanted) in wanted {
-        let read = edit(keys, key, |stream| {
+        let read = edit(keys, key, Scope::Group(group.into()), |stream| {
             let joined = stream.edit_group(group, |group| caller.join(group)).unwrap_or(false);
             let found = match wanted {
                 Wanted::New => hand_out(stream, (key, group, caller), &reading, (&mut room, reply)),
@@ -452,7 +455,7 @@ fn xack(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome
     let mut acknowledged = 0;
     if known {
         let ids = args.from(3).iter().map(|arg| id(arg, 0)).collect::<Result<Vec<_>, _>>()?;
-        let released = edit(keys, key, |stream| {
+        let released = edit(keys, key, Scope::Nobody, |stream| {
             let release = |group: &mut Group| ids.into_iter().filter(|id| group.release(*id)).count();
             let released = stream.edit_group(args.at(2), release).unwrap_or(0);
             (released > 0, released)

@@ -1,6 +1,7 @@
 //! XNACK: a consumer gives entries back to its group, where they stay pending for anybody to claim at once.
 
 use slotcast_base::id::StreamId;
+use slotcast_keyspace::effect::Scope;
 use slotcast_keyspace::locked::Locked;
 use slotcast_keyspace::types::stream::Stream;
 use slotcast_wire::args::Args;
@@ -107,7 +108,7 @@ fn xnack(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcom
         return Err(nothing_there(key, group, ""));
     }
     let nack = Nack::parse(args.from(3))?;
-    let nacked = keys.edit(key, |stream: &mut Stream| {
+    let nacked = keys.edit_within(key, Scope::Group(group.into()), |stream: &mut Stream| {
         let nacked = nack.apply(stream, group);
         (nacked > 0, nacked)
     })?;

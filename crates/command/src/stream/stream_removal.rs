@@ -1,6 +1,7 @@
 //! Removing entries of a stream with regard to its groups: XDELEX and XACKDEL.
 
 use slotcast_base::id::StreamId;
+use slotcast_keyspace::effect::Scope;
 use slotcast_keyspace::event::{Class, Event};
 use slotcast_keyspace::locked::Locked;
 use slotcast_keyspace::types::collection::Collection;
@@ -83,7 +84,7 @@ fn remove_all(
         return Ok(());
     }
     let ids = ids.iter().map(|arg| id(arg, 0)).collect::<Result<Vec<_>, _>>()?;
-    let is_shorter = edit(keys, key, |stream| {
+    let is_shorter = edit(keys, key, Scope::Nobody, |stream| {
         let (before, mut has_changed) = (stream.len(), false);
         for id in ids {
             let (changed, answer) = match group {

@@ -134,6 +134,14 @@ impl Stream {
             .take_while(move |entry| entry.id >= start)
     }
 
+    /// How many entries lie behind an id: in its own block, and in so many further ones.
+    pub fn count_behind(&self, id: StreamId, further_blocks: usize) -> usize {
+        let mut blocks = self.0.blocks.spanning(&id, &StreamId::MAX);
+        let Some((first, own)) = blocks.next() else { return 0 };
+        let passed = own.entries(*first).take_while(|(_, entry)| entry.id <= id).count();
+        own.len() - passed + blocks.take(further_blocks).map(|(_, block)| block.len()).sum::<usize>()
+    }
+
     /// Adds an entry; its id is greater than the last.
     pub fn append<'a>(&mut self, id: StreamId, fields: impl Iterator<Item = (&'a [u8], &'a [u8])> + Clone) {
         let State { blocks, len, memory, marks, .. } = &mut *self.0;

@@ -34,9 +34,7 @@ fn ring(shard: &Shard, waiter: &Waiter) {
     match keys.iter().filter_map(|key| waiter.awaited.claims_at(&locked, key)).min() {
         Some(due) if due <= locked.now() => {
             waiter.set_alarm(None);
-            for key in keys {
-                shard.waiters.look(&locked, key);
-            }
+            shard.waiters.look_for(&locked, waiter);
         }
         due => waiter.set_alarm(due),
     }

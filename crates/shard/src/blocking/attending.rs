@@ -44,7 +44,7 @@ impl Shard {
         }
         waiter.awaited.check(&locked)?;
         self.waiters.enter(waiter);
-        waiter.awaited.keys.iter().for_each(|key| self.waiters.look(&locked, key));
+        self.waiters.look_for(&locked, waiter);
         drop(locked);
         if let Some(due) = &waiter.alarm {
             spawn(Class::Client, alarm::run(self.clone(), Arc::downgrade(waiter), due.subscribe()));
@@ -70,7 +70,7 @@ impl Shard {
         let (command, args) = waiter.request();
         if let Ok(needs) = needs(command, args) {
             let locked = self.lock(&needs, self.stamp.now());
-            waiter.awaited.keys.iter().for_each(|key| self.waiters.look(&locked, key));
+            self.waiters.look_for(&locked, waiter);
             drop(locked);
             self.attend();
         }
@@ -197,7 +197,7 @@ impl Shard {
         self.conclude(&mut locked, occasion);
         if finds && command.is_write() {
             // It may have failed, or been served by another of its keys: then no change tells that its turn has passed on.
-            waiter.awaited.keys.iter().for_each(|key| self.waiters.look(&locked, key));
+            self.waiters.look_for(&locked, waiter);
         }
         finds
     }

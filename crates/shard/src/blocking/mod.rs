@@ -2,7 +2,10 @@
 
 mod alarm;
 mod attending;
+mod queue;
 pub mod remote;
+#[cfg(test)]
+mod tests;
 pub mod tickets;
 pub mod turns;
 pub mod waiters;

@@ -6,20 +6,23 @@
 //! never wait themselves; who finds nothing, since somebody was faster, keeps its place. Keys are looked at when somebody joins,
 //! when somebody has been answered, whenever they change, and when the alarm of a waiter that claims idle entries rings.
 //!
+//! A waiter's own event looks only at the queues that it stands in, and a change only at those in its [`Scope`].
+//!
 //! Joining and changes happen under the locks of the keys' slots, so nobody joins unseen behind an element that has just
 //! come. It doesn't know connections: whoever waits leaves the queue by itself.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::hash::BuildHasher;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
 
 use hashbrown::HashMap;
 use parking_lot::Mutex;
+use slotcast_base::id::StreamId;
 use slotcast_base::time::Millis;
-use slotcast_command::blocking::awaited::Awaited;
+use slotcast_command::blocking::awaited::{Awaited, queue_of_group};
 use slotcast_command::spec::Command;
-use slotcast_keyspace::effect::Effect;
+use slotcast_keyspace::effect::{Effect, Scope};
 use slotcast_keyspace::locked::Locked;
 use slotcast_tracking::filter::Filter;
 use slotcast_wire::args::{Args, OwnedArgs};
@@ -27,13 +30,14 @@ use slotcast_wire::reply::Proto;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::asker::{Asker, PieceReply};
+use crate::blocking::queue::Queue;
 use crate::blocking::turns::Turns;
 
 /// Of the filter, in bytes.
 const PLACES: usize = 4 << 10;
 
 /// About the bytes that a key takes of somebody who waits for it, without its name: its entry in the map, and its queues.
-const KEY_COST: usize = 200;
+const KEY_COST: usize = 350;
 
 /// How often a waiter with an entry to claim is looked at in any case; the log's clock can also jump.
 pub(super) const RECHECK_MS: Millis = 1000;
@@ -53,8 +57,10 @@ pub struct Waiter {
     pub awaited: Awaited,
     /// Changed with the queues locked.
     is_asked: AtomicBool,
+    /// Its number in the order of arrival, from 1 on. Set when it joins, with the queues locked.
+    arrival: AtomicU64,
     owner: Owner,
-    /// Only for one that claims: when an entry will have been idle for long enough. Changed with a slot of its keys locked.
+    /// Only for one that claims: when an entry will have been idle for long enough. Put off only with the slots of its keys locked.
     pub(super) alarm: Option<watch::Sender<Option<Millis>>>,
 }
 
@@ -91,6 +97,7 @@ impl Waiter {
                 proto,
                 awaited,
                 is_asked,
+                arrival: AtomicU64::new(0),
                 owner: Owner::Here(asks),
                 alarm,
             }),
@@ -115,6 +122,7 @@ impl Waiter {
             proto: Proto::Resp2,
             awaited,
             is_asked,
+            arrival: AtomicU64::new(0),
             owner,
             alarm,
         })
@@ -152,6 +160,14 @@ impl Waiter {
         self.awaited.keys.iter().any(|key| self.awaited.finds(locked, key))
     }
 
+    fn arrival(&self) -> u64 {
+        self.arrival.load(Relaxed)
+    }
+
+    fn rank(&self, key: &[u8]) -> Rank {
+        (self.awaited.reads_behind(key).unwrap_or(StreamId::MIN), self.arrival())
+    }
+
     pub(super) fn set_alarm(&self, due: Option<Millis>) {
         if let Some(alarm) = &self.alarm {
             alarm.send_replace(due);
@@ -166,38 +182,92 @@ impl Waiter {
     }
 }
 
-/// The first in a group's queue that can claim an entry now. Sets the alarms of those that can later.
-fn first_claimer<'q>(
-    queue: &'q VecDeque<Arc<Waiter>>,
-    locked: &Locked<'_>,
-    key: &[u8],
-) -> Option<&'q Arc<Waiter>> {
-    let mut claimers = queue.iter().filter_map(|waiter| Some((waiter, waiter.awaited.claim?))).peekable();
-    let idle_since = claimers.peek()?.0.awaited.idle_since(locked, key)?;
-    let mut first = None;
-    for (waiter, least) in claimers {
-        let due = idle_since.saturating_add(least);
-        if due > locked.now() {
-            waiter.advance_alarm(due);
-        } else {
-            // The first may go away without the entry, and then no change tells the others.
-            waiter.advance_alarm(locked.now() + RECHECK_MS);
-            first = first.or(Some(waiter));
+/// The id behind which an XREAD reads, and then the arrival. In this order, the waiters that a key can serve come first.
+type Rank = (StreamId, u64);
+
+/// The waiters of one key that have the same [`Awaited::queue`].
+#[derive(Default)]
+struct Competitors {
+    queue: Queue<Rank, Arc<Waiter>>,
+    /// Those that claim, by their least idle time and their arrival. The first keeps the alarm for all.
+    claimers: BTreeMap<(Millis, u64), Arc<Waiter>>,
+}
+
+impl Competitors {
+    /// False if the waiter is there already: it names the key twice.
+    fn insert(&mut self, key: &[u8], waiter: &Arc<Waiter>) -> bool {
+        if let Some(least) = waiter.awaited.claim {
+            self.claimers.insert((least, waiter.arrival()), waiter.clone());
         }
+        self.queue.insert(waiter.rank(key), waiter.clone())
     }
-    first
+
+    /// False if the waiter was not there.
+    fn remove(&mut self, key: &[u8], waiter: &Waiter) -> bool {
+        if let Some(place) = waiter.awaited.claim.map(|least| (least, waiter.arrival()))
+            && self.claimers.remove(&place).is_some()
+            && let Some((_, next)) = self.claimers.first_key_value().filter(|(next, _)| **next > place)
+        {
+            // The key may not be locked here. The next claimer's alarm rings at once, and finds the right time itself.
+            next.advance_alarm(0);
+        }
+        self.queue.remove(waiter.rank(key))
+    }
+
+    /// Adds the waiters whose turn has come to `called`.
+    fn look(&mut self, locked: &Locked<'_>, key: &[u8], called: &mut Vec<Arc<Waiter>>) {
+        let count = self.queue.first().map_or(0, |first| first.awaited.served_by(locked, key));
+        // Each reads behind an id of its own, or all want the same.
+        let has_turn = |position, waiter: &Arc<Waiter>| {
+            position < count
+                && (!waiter.awaited.queue.is_empty() || waiter.awaited.served_by(locked, key) > 0)
+        };
+        self.queue.advance(has_turn, |waiter| called.push(waiter.clone()));
+        called.extend(self.first_claimer(locked, key).cloned());
+    }
+
+    /// The waiter that came first among those that can claim an entry now. Sets the alarm.
+    fn first_claimer(&self, locked: &Locked<'_>, key: &[u8]) -> Option<&Arc<Waiter>> {
+        let ((least, _), keeper) = self.claimers.first_key_value()?;
+        let idle_since = keeper.awaited.idle_since(locked, key)?;
+        let due = idle_since.saturating_add(*least);
+        // The waiter that is asked may go away without the entry, and then no change tells the others.
+        keeper.advance_alarm(if due > locked.now() { due } else { locked.now() + RECHECK_MS });
+        let first_of_each_idle_time =
+            std::iter::successors(self.claimers.first_key_value(), |((least, _), _)| {
+                self.claimers.range((*least, u64::MAX)..).next()
+            });
+        first_of_each_idle_time
+            .take_while(|((least, _), _)| idle_since.saturating_add(*least) <= locked.now())
+            .map(|(_, waiter)| waiter)
+            .min_by_key(|waiter| waiter.arrival())
+    }
 }
 
 /// By key, and by what competes there: who wants a list's elements doesn't stand in the way of others.
-type Queues = HashMap<Box<[u8]>, Vec<VecDeque<Arc<Waiter>>>>;
+type Queues = HashMap<Box<[u8]>, HashMap<Arc<[u8]>, Box<Competitors>>>;
+
+/// Visits the queues of a waiter's keys, in which it may be called once more.
+fn recall(queues: &mut Queues, waiter: &Waiter, mut visit: impl FnMut(&[u8], &mut Competitors)) {
+    for key in &waiter.awaited.keys {
+        if let Some(competitors) =
+            queues.get_mut(key).and_then(|of_key| of_key.get_mut(&waiter.awaited.queue))
+        {
+            if !waiter.is_asked.load(Relaxed) {
+                competitors.queue.recall(waiter.rank(key));
+            }
+            visit(key, competitors);
+        }
+    }
+}
 
 /// See the module's documentation.
 #[derive(Default)]
 pub struct Waiters {
     /// Who waits, once for each key.
     count: AtomicUsize,
-    /// Those of them that claim. Without any, no queue is walked for them.
-    claimers: AtomicUsize,
+    /// How many have ever joined.
+    arrivals: AtomicU64,
     /// The keys.
     filter: Filter<PLACES>,
     hasher: foldhash::fast::RandomState,
@@ -222,39 +292,32 @@ impl Waiters {
     /// Somebody joins the queues of its keys.
     pub fn enter(&self, waiter: &Arc<Waiter>) {
         let mut queues = self.queues.lock();
+        waiter.arrival.store(self.arrivals.fetch_add(1, Relaxed) + 1, Relaxed);
         for key in &waiter.awaited.keys {
-            let queues = queues.entry_ref(&**key).or_default();
-            let same = |queue: &VecDeque<Arc<Waiter>>| {
-                queue.front().is_some_and(|first| first.awaited.queue == waiter.awaited.queue)
-            };
-            match queues.iter_mut().find(|queue| same(queue)) {
-                Some(queue) => queue.push_back(waiter.clone()),
-                None => queues.push(VecDeque::from([waiter.clone()])),
+            let of_key = queues.entry_ref(&**key).or_default();
+            if of_key.entry(waiter.awaited.queue.clone()).or_default().insert(key, waiter) {
+                self.filter.enter(self.hasher.hash_one(&**key));
+                self.count.fetch_add(1, Relaxed);
             }
-            self.filter.enter(self.hasher.hash_one(&**key));
-            self.count.fetch_add(1, Relaxed);
-            self.claimers.fetch_add(waiter.alarm.is_some().into(), Relaxed);
         }
     }
 
     /// Takes a waiter out of all queues, if it is there.
-    fn remove(&self, queues: &mut Queues, waiter: &Arc<Waiter>) {
+    fn remove(&self, queues: &mut Queues, waiter: &Waiter) {
         for key in &waiter.awaited.keys {
             let Some(of_key) = queues.get_mut(key) else { continue };
-            let place = of_key.iter().enumerate().find_map(|(at, queue)| {
-                Some((at, queue.iter().position(|other| Arc::ptr_eq(other, waiter))?))
-            });
-            let Some((at, place)) = place else { continue };
-            of_key[at].remove(place);
-            if of_key[at].is_empty() {
-                of_key.swap_remove(at);
+            let Some(competitors) = of_key.get_mut(&waiter.awaited.queue) else { continue };
+            if !competitors.remove(key, waiter) {
+                continue;
+            }
+            if competitors.queue.first().is_none() {
+                of_key.remove(&waiter.awaited.queue);
             }
             if of_key.is_empty() {
                 queues.remove(key);
             }
             self.filter.leave(self.hasher.hash_one(&**key));
             self.count.fetch_sub(1, Relaxed);
-            self.claimers.fetch_sub(waiter.alarm.is_some().into(), Relaxed);
         }
     }
 
@@ -281,32 +344,50 @@ impl Waiters {
             self.remove(&mut queues, waiter);
         } else {
             waiter.is_asked.store(false, Relaxed);
+            recall(&mut queues, waiter, |_, _| {});
         }
     }
 
-    /// A key has changed, or somebody has joined a queue there: as many of the first as it can serve are to be asked.
-    pub fn look(&self, locked: &Locked<'_>, key: &[u8]) {
-        let queues = self.queues.lock();
-        let mut asked = Vec::new();
-        for queue in queues.get(key).into_iter().flatten() {
-            // Each reads behind an id of its own, or all want the same.
-            let served = |waiter: &&Arc<Waiter>| waiter.awaited.served_by(locked, key);
-            let count = if queue.front().is_some_and(|first| first.awaited.queue.is_empty()) {
-                usize::MAX
-            } else {
-                queue.front().as_ref().map_or(0, served)
-            };
-            let first = queue.iter().take(count).filter(|waiter| count < usize::MAX || served(waiter) > 0);
-            let claimer =
-                if self.claimers.load(Relaxed) > 0 { first_claimer(queue, locked, key) } else { None };
-            for waiter in first.chain(claimer) {
-                match &waiter.owner {
-                    // One that has not taken its last answer looks again when it does.
-                    Owner::Here(asks) if asks.capacity() == 0 => {}
-                    _ if waiter.is_asked.swap(true, Relaxed) => {}
-                    Owner::Here(_) => asked.push(waiter.clone()),
-                    Owner::Remote(turns, ticket) => turns.give(*ticket),
+    /// Asks as many first waiters as can be served in the queues that this one stands in, or has just left.
+    pub(super) fn look_for(&self, locked: &Locked<'_>, waiter: &Waiter) {
+        let mut queues = self.queues.lock();
+        let mut called = Vec::new();
+        recall(&mut queues, waiter, |key, competitors| competitors.look(locked, key, &mut called));
+        self.ask(called);
+    }
+
+    /// The same for the queues that the change of a key concerns.
+    fn look(&self, locked: &Locked<'_>, key: &[u8], scope: &Scope) {
+        let mut queues = self.queues.lock();
+        let Some(of_key) = queues.get_mut(key) else { return };
+        let mut called = Vec::new();
+        match scope {
+            Scope::All => {
+                for competitors in of_key.values_mut() {
+                    competitors.look(locked, key, &mut called);
                 }
+            }
+            Scope::Group(group) => {
+                if let Some(competitors) = of_key.get_mut(&queue_of_group(group)) {
+                    competitors.look(locked, key, &mut called);
+                }
+            }
+            Scope::Nobody => {}
+        }
+        self.ask(called);
+    }
+
+    /// Gives waiters their turns, in their order of arrival. The queues are locked.
+    fn ask(&self, mut called: Vec<Arc<Waiter>>) {
+        called.sort_unstable_by_key(|waiter| waiter.arrival());
+        let mut asked = Vec::new();
+        for waiter in called {
+            match &waiter.owner {
+                // One that has not taken its last answer looks again when it does.
+                Owner::Here(asks) if asks.capacity() == 0 => {}
+                _ if waiter.is_asked.swap(true, Relaxed) => {}
+                Owner::Here(_) => asked.push(waiter),
+                Owner::Remote(turns, ticket) => turns.give(*ticket),
             }
         }
         if !asked.is_empty() {
@@ -323,9 +404,9 @@ impl Waiters {
         }
         for effect in effects {
             match effect {
-                Effect::Key { key, .. } => self.look(locked, key),
+                Effect::Key { key, scope, .. } => self.look(locked, key, scope),
                 // SWAPDB may have brought keys.
-                Effect::Flushed => self.keys().iter().for_each(|key| self.look(locked, key)),
+                Effect::Flushed => self.keys().iter().for_each(|key| self.look(locked, key, &Scope::All)),
             }
         }
     }
