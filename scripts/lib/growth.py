@@ -1,11 +1,14 @@
-"""How the cost of each family of commands grows with the size of its value, beside Valkey: a section of scripts/bench."""
+"""How the cost of each family of commands grows with the size of its value, and with bystanders: a section of scripts/bench."""
 
 import contextlib
+import resource
 import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
+from growth_scenes import SCENES, Case, Scene
 from measure import Spread
+from parity.peers import not_installed, redis_8
 from resp import Connection, encode
 from sections import Row, Setup
 from servers import Server, cpu_us
@@ -21,6 +24,8 @@ PART = 10
 FILLED_AT_ONCE = 500
 LONGEST_PIPELINE = 256
 TIMEOUT_S = 120
+SETTLE_S = 0.002
+OPEN_FILES = 16_384
 FAR_FUTURE_S = 1_000_000
 
 
@@ -138,14 +143,43 @@ class Filled:
 def measured(family: str, case: str, servers: list[Filled], setup: Setup) -> Row:
     """`servers`: ours at the smaller size and at the larger one, then the peer's."""
     requests = [filled.requests(case) for filled in servers]
+    sized = [(filled.server, filled.size) for filled in servers]
+    return compared(family, case, sized, setup, lambda at: servers[at].cost_us(requests[at], setup.seconds / PART))
+
+
+def staged(family: str, name: str, case: Case, servers: list[Server], setup: Setup) -> Row:
+    """`servers`: ours and the peer's. Each round is one run in a new scene."""
+    smaller = max(2, min(setup.keys // case.part, case.most) // PART)
+    sized = [(server, size) for server in servers for size in (smaller, smaller * PART)]
+
+    def cost_us(at: int) -> float:
+        server, size = sized[at]
+        setting = case.stand_in if case.stand_in and server is servers[-1] else case.setting
+        with Scene(server.port, size) as scene:
+            work = setting(scene)
+            before = settled_cpu_us(server)
+            work()
+            return settled_cpu_us(server) - before
+
+    return compared(family, name, sized, setup, cost_us)
+
+
+def settled_cpu_us(server: Server) -> float:
+    """The kernel adds a running thread's time to its process only at a tick, or when the thread sleeps."""
+    time.sleep(SETTLE_S)
+    return float(cpu_us(server.pids[0]))
+
+
+def compared(family: str, case: str, servers: list[tuple[Server, int]], setup: Setup, cost_us: Callable[[int], float]) -> Row:
+    """`cost_us` measures one of the servers, which come with their sizes."""
     costs: list[list[float]] = [[] for _ in servers]
     for turn in range(setup.rounds):
         for at in ((turn + step) % len(servers) for step in range(len(servers))):
-            costs[at].append(servers[at].cost_us(requests[at], setup.seconds / PART))
+            costs[at].append(cost_us(at))
     figures: dict[str, dict[str, float]] = {}
-    for filled, cost in zip(servers, costs, strict=True):
-        figures.setdefault(filled.server.name, {})[f"cpu_us_at_{filled.size}"] = Spread.of(cost).median
-    peer, rounds = servers[-1].server.name, list(zip(*costs, strict=True))
+    for (server, size), cost in zip(servers, costs, strict=True):
+        figures.setdefault(server.name, {})[f"cpu_us_at_{size}"] = Spread.of(cost).median
+    peer, rounds = servers[-1][0].name, list(zip(*costs, strict=True))
     ratios = {
         f"growth / {peer}": Spread.of([large / small / (their_large / their_small) for small, large, their_small, their_large in rounds]),
         f"cpu_us / {peer}": Spread.of([large / their_large for _, large, _, their_large in rounds]),
@@ -154,8 +188,23 @@ def measured(family: str, case: str, servers: list[Filled], setup: Setup) -> Row
     return Row(f"{family} {case}", figures, ratios, (f"growth / {peer}", "<=", GROWTH_GOAL), further_goals=further)
 
 
+def scenes(setup: Setup) -> Iterator[Row]:
+    wanted = [(family, name, case) for family, cases in SCENES.items() for name, case in cases.items()
+              if setup.wanted("growth", f"{family} {name}")]  # type: ignore[operator]
+    if not wanted:
+        return
+    if not (redis := redis_8()):
+        yield not_installed()
+        return
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (max(soft, min(hard, OPEN_FILES)), hard))
+    for family, name, case in wanted:
+        with Server(setup.kinds[0], [0]) as ours, Server(redis, [0]) as theirs:
+            yield staged(family, name, case, [ours, theirs], setup)
+
+
 def growth(setup: Setup) -> Iterator[Row]:
-    """CPU of a request on a value of --keys elements and on one of a tenth as many: servers on core 0."""
+    """CPU with many elements or bystanders, and with a tenth as many: servers on core 0."""
     wanted = {family: [case for case in cases if setup.wanted("growth", f"{family} {case}")]  # type: ignore[operator]
               for family, cases in CASES.items()}
     for family in (family for family, cases in wanted.items() if cases):
@@ -170,3 +219,4 @@ def growth(setup: Setup) -> Iterator[Row]:
                 filled.fill(family)
             for case in wanted[family]:
                 yield measured(family, case, servers, setup)
+    yield from scenes(setup)

@@ -91,9 +91,15 @@ def lasting_has_every_peer_and_a_chart(folder: Path) -> None:
     assert all(words in chart for words in ("aside-32k", "valkey, files", "writes a snapshot"))
 
 
+def growth_sets_every_scene(folder: Path) -> None:
+    rows, printed = bench(folder, "--keys", "5000", "--only", "growth", "bystanders", "removal")
+    assert {case.split()[0] for case in rows} == {"bystanders", "removal"}, printed
+    assert all(row["goal"] and [len(sizes) for sizes in row["figures"].values()] == [2, 2] for row in rows.values()), printed
+
+
 TESTS = (
     lasting_cases_share_runs_and_report_error_replies,
     shared_counts_time_and_log_entries,
     stages_names_the_three_largest,
 )
-LONG_TESTS = (lasting_has_every_peer_and_a_chart,)
+LONG_TESTS = (lasting_has_every_peer_and_a_chart, growth_sets_every_scene)
