@@ -81,7 +81,7 @@ const fn pushed(end: End) -> Event {
 pub fn pop(keys: &mut Locked<'_>, key: &[u8], end: End, count: usize) -> Result<Vec<Vec<u8>>, CommandError> {
     keys.events.call_changes(Some(popped(end)));
     Ok(keys.edit(key, |list: &mut List| {
-        let elements: Vec<Vec<u8>> = (0..count.min(list.len())).filter_map(|_| list.pop(end)).collect();
+        let elements = list.pop_many(end, count);
         (!elements.is_empty(), elements)
     })?)
 }

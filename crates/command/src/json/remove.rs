@@ -66,12 +66,8 @@ fn remove_several(document: &mut Document, mut locations: Vec<Location>) -> usiz
 /// `positions` descend. As in Redis, one that occurs again takes the element that has moved up.
 fn remove_elements(document: &mut Document, array: &[usize], positions: Vec<usize>) -> usize {
     let mut removed = 0;
-    for position in positions {
-        let element = child_location(array, position);
-        if document.at(&element).is_some() {
-            document.remove(&element);
-            removed += 1;
-        }
+    for run in positions.chunk_by(|position, next| *position == next + 1) {
+        removed += document.remove_range(array, run[run.len() - 1]..run[0] + 1);
     }
     removed
 }

@@ -282,7 +282,7 @@ pub fn pop(
             End::Left => set.range(0..count).map(owned).collect(),
             End::Right => set.range(len - count..len).rev().map(owned).collect(),
         };
-        popped.iter().for_each(|(member, _)| _ = set.remove(member));
+        set.remove_ranks(if end == End::Left { 0..count } else { len - count..len });
         (count > 0, popped)
     })?)
 }

@@ -278,10 +278,9 @@ fn remove(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>, by: By) 
     let bounds = Bounds::parse(by, args.at(2), args.at(3))?;
     let rules = keys.rules;
     let removed = edit(keys, args.at(1), |set: &mut SortedSet| {
-        let members: Vec<Vec<u8>> =
-            set.range(bounds.ranks(set, false, rules)).map(|(member, _)| member.to_vec()).collect();
-        members.iter().for_each(|member| _ = set.remove(member));
-        (!members.is_empty(), members.len())
+        let ranks = bounds.ranks(set, false, rules);
+        set.remove_ranks(ranks.clone());
+        (!ranks.is_empty(), ranks.len())
     })?;
     reply.integer(removed as i64);
     Ok(())

@@ -416,15 +416,17 @@ pub fn edit<R>(
 }
 
 fn xdel(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
-    let ids = match args.from(2).iter().map(|arg| id(arg, 0)).collect::<Result<Vec<_>, _>>() {
+    let mut ids = match args.from(2).iter().map(|arg| id(arg, 0)).collect::<Result<Vec<_>, _>>() {
         // Redis looks at the key first.
         Err(_) if keys.rules >= version::STREAM_ERROR_ORDER && keys.get::<Stream>(args.at(1))?.is_none() => {
             Vec::new()
         }
         ids => ids?,
     };
+    ids.sort_unstable();
+    ids.dedup();
     let removed = edit(keys, args.at(1), Scope::Nobody, |stream| {
-        let removed = ids.into_iter().filter(|id| stream.remove(*id)).count();
+        let removed = stream.remove_all(&ids);
         (removed > 0, removed)
     })?;
     reply.integer(removed.unwrap_or(0) as i64);

@@ -161,7 +161,7 @@ impl Agenda {
         if left == 0 || self.blocks.get(block + 1).is_some_and(|(_, next)| left + next.len() <= BLOCK / 2) {
             self.hand_on(block, 0);
             self.heap -= granted_to(&self.blocks.remove(block).1);
-            self.counts.remove(block);
+            self.counts.remove(block..block + 1);
             trim(&mut self.blocks);
         }
     }

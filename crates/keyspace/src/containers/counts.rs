@@ -1,5 +1,7 @@
 //! The lengths of a row of blocks, to get from a block to the rank of its first entry and back.
 
+use std::ops::Range;
+
 use crate::memory::loose::{IsLoose, relocate_vec};
 
 /// Blocks whose lengths are kept as a sum too.
@@ -47,10 +49,10 @@ impl Counts {
         self.sum_from(block);
     }
 
-    /// Takes a block out.
-    pub fn remove(&mut self, block: usize) {
-        self.counts.remove(block);
-        self.sum_from(block);
+    /// Takes blocks out.
+    pub fn remove(&mut self, blocks: Range<usize>) {
+        self.counts.drain(blocks.clone());
+        self.sum_from(blocks.start);
     }
 
     fn sum_from(&mut self, block: usize) {
@@ -89,7 +91,7 @@ mod tests {
         for step in 0..600 {
             let block = step * 7 % (model.len() + 1);
             if step % 4 == 3 && block < model.len() {
-                counts.remove(block);
+                counts.remove(block..block + 1);
                 model.remove(block);
             } else {
                 counts.insert(block);

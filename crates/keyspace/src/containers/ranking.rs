@@ -19,6 +19,8 @@ use crate::scan_order::{POSITION_BITS, page, position_of};
 /// Entries of a block, and the bytes from which on it takes no further one.
 const BLOCK: usize = 128;
 const BLOCK_BYTES: usize = 4096;
+/// A removal of more members than this for each that stays makes the index anew.
+const REINDEXING_RATIO: usize = 2;
 /// The low bits of a position, which the index does not keep.
 const DROPPED_BITS: u32 = POSITION_BITS - u32::BITS;
 
@@ -93,6 +95,11 @@ impl Indexed {
 
     fn spot(&self) -> Spot {
         Spot { position: self.position, hash: u64::from(self.hash).wrapping_mul(0x9e37_79b9_7f4a_7c15) }
+    }
+
+    fn remove_from(self, index: &mut Index<Indexed>) {
+        index.remove(self.spot(), |other| *other == self);
+        index.trim(self.spot(), Indexed::spot);
     }
 
     fn tag(&self) -> u8 {
@@ -236,21 +243,83 @@ impl Ranking {
         if self.block(block).is_some_and(|block| at == block.len()) {
             (block, at) = (block + 1, 0);
         }
-        let indexed = Indexed::new(member, self.order[block]);
-        self.index.remove(indexed.spot(), |other| *other == indexed);
-        self.index.trim(indexed.spot(), Indexed::spot);
-        let left = self.change(block, |block| {
+        Indexed::new(member, self.order[block]).remove_from(&mut self.index);
+        self.cut(block, at..at + 1);
+        self.settle(block);
+        self.rebuild_if_sparse();
+    }
+
+    /// Takes the members at some ranks out, which must be there. Only the blocks at the two ends are changed; the others are dropped.
+    pub fn remove_ranks(&mut self, ranks: Range<usize>) {
+        if ranks.is_empty() {
+            return;
+        }
+        let keeps_index = ranks.len() <= REINDEXING_RATIO * (self.len - ranks.len());
+        let (first, from) = self.counts.locate(ranks.start);
+        let (last, to) = self.counts.locate(ranks.end - 1);
+        for nth in first..=last {
+            let number = self.order[nth];
+            let block = &self.blocks[number as usize];
+            let start = if nth == first { from } else { 0 };
+            let end = if nth == last { to + 1 } else { block.len() };
+            if keeps_index {
+                for entry in scored::range(&block.entries, start..end) {
+                    Indexed::new(&entry.member.element(), number).remove_from(&mut self.index);
+                }
+            }
+            if nth == first || nth == last {
+                self.cut(nth, start..end);
+            }
+        }
+        if first + 1 < last {
+            self.close_blocks(first + 1..last);
+        }
+        if !keeps_index {
+            self.reindex();
+        }
+        if first < last {
+            self.settle(first + 1);
+        }
+        self.settle(first);
+        self.rebuild_if_sparse();
+    }
+
+    /// Takes entries out of a block, but not out of the index.
+    fn cut(&mut self, block: usize, positions: Range<usize>) {
+        self.change(block, |block| {
             let len = block.len();
-            block.tags.copy_within(at + 1..len, at);
-            scored::remove(&mut block.entries, at);
-            block.fill()
+            block.tags.copy_within(positions.end..len, positions.start);
+            scored::remove(&mut block.entries, positions);
         });
+    }
+
+    /// Closes a block that is empty, or whose few entries fit into the next.
+    fn settle(&mut self, block: usize) {
+        let Some(left) = self.block(block).map(Block::fill) else { return };
         let fits = |next: &Block| left + next.fill() < BLOCK_BYTES * 3 / 4;
         if left == 0 || left < BLOCK_BYTES / 4 && self.block(block + 1).is_some_and(fits) {
             self.hand_on(block, 0);
-            self.close_block(block);
+            self.close_blocks(block..block + 1);
         }
-        // A scan would have to cross the index's empty parts.
+    }
+
+    /// Numbers the blocks in use anew, and makes an index of their entries.
+    fn reindex(&mut self) {
+        self.blocks = self.order.iter().map(|number| Arc::clone(&self.blocks[*number as usize])).collect();
+        self.order = (0..self.blocks.len() as u32).collect();
+        self.unused = Vec::new();
+        self.counts = self.counts.clone(); // A clone has no spare capacity.
+        self.index = Index::default();
+        for (number, block) in (0..).zip(&self.blocks) {
+            for entry in scored::range(&block.entries, 0..block.len()) {
+                let indexed = Indexed::new(&entry.member.element(), number);
+                self.index.insert(indexed.spot(), indexed, Indexed::spot);
+            }
+        }
+    }
+
+    /// A scan would have to cross the index's empty parts.
+    fn rebuild_if_sparse(&mut self) {
         if self.index.is_sparse() || self.len == 0 {
             let sparse = std::mem::take(self);
             for entry in sparse.range(0..sparse.len) {
@@ -269,13 +338,15 @@ impl Ranking {
         self.counts.insert(block);
     }
 
-    /// Takes an empty block out.
-    fn close_block(&mut self, block: usize) {
-        let number = self.order.remove(block);
-        self.heap -=
-            std::mem::replace(&mut self.blocks[number as usize], Arc::clone(&EMPTY)).entries.memory();
-        self.unused.push(number);
-        self.counts.remove(block);
+    /// Drops blocks with their entries, and leaves the index as it is.
+    fn close_blocks(&mut self, blocks: Range<usize>) {
+        for number in self.order.drain(blocks.clone()) {
+            let block = std::mem::replace(&mut self.blocks[number as usize], Arc::clone(&EMPTY));
+            self.len -= block.len();
+            self.heap -= block.entries.memory();
+            self.unused.push(number);
+        }
+        self.counts.remove(blocks);
     }
 
     /// Moves the entries of a block, from the one at `first` on, to the front of the next block.
@@ -394,5 +465,38 @@ mod tests {
             assert_eq!([ranking.score(&member), clone.score(&member)], [Some(n.into()); 2]);
         }
         assert_eq!([ranking.score(b"new"), clone.score(b"new")], [Some(2500.5), None]);
+    }
+
+    #[test]
+    fn a_removal_of_ranks_leaves_the_set_that_the_others_would_make() {
+        let whole = filled(0..1000, 1000);
+        let ends = [0, 5, 128, 250, 896, 999, 1000];
+        for (start, end) in ends
+            .into_iter()
+            .flat_map(|start| ends.map(|end| (start, end)))
+            .filter(|(start, end)| start <= end)
+        {
+            let mut ranking = whole.clone();
+            ranking.remove_ranks(start as usize..end as usize);
+            let kept = (0..start).chain(end..1000);
+            assert!(ranking.range(0..ranking.len()).map(|entry| entry.score as u32).eq(kept.clone()));
+            let is_found = |n: &u32| ranking.score(n.to_string().as_bytes()).is_some();
+            assert!((0..1000).filter(is_found).eq(kept.clone()));
+            assert_eq!(
+                ranking.heap,
+                ranking.blocks.iter().map(|block| block.entries.memory()).sum::<usize>()
+            );
+            assert!(ranking.order.iter().all(|number| ranking.blocks[*number as usize].len() > 0));
+            assert_eq!(pages(&mut ranking, |_, _| ()), pages(&mut filled(kept, 1000), |_, _| ()));
+        }
+    }
+
+    #[test]
+    fn a_removal_of_most_ranks_keeps_the_other_blocks_and_frees_the_index() {
+        let whole = filled(0..20_000, 20_000);
+        let mut ranking = whole.clone();
+        ranking.remove_ranks(0..19_800);
+        assert!(Arc::ptr_eq(ranking.blocks.last().unwrap(), whole.blocks.last().unwrap()));
+        assert!(ranking.memory() < whole.memory() / 50, "{} of {}", ranking.memory(), whole.memory());
     }
 }

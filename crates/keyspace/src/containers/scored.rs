@@ -101,9 +101,9 @@ pub fn insert(packed: &mut Packed, position: usize, Scored { member, score }: Sc
     packed.splice(position * EACH..position * EACH, &[member, score], longest);
 }
 
-/// Takes the row at a position out.
-pub fn remove(packed: &mut Packed, position: usize) {
-    packed.remove(position * EACH..(position + 1) * EACH);
+/// Takes the rows at some positions out.
+pub fn remove(packed: &mut Packed, positions: Range<usize>) {
+    packed.remove(positions.start * EACH..positions.end * EACH);
 }
 
 #[cfg(test)]

@@ -77,6 +77,24 @@ impl List {
         Some(seen)
     }
 
+    /// Takes up to `most` elements at an end out, the outermost first.
+    pub fn pop_many(&mut self, end: End, most: usize) -> Vec<Vec<u8>> {
+        let len = self.len();
+        let count = most.min(len);
+        let positions = if end == End::Left { 0..count } else { len - count..len };
+        let mut popped = Vec::with_capacity(count);
+        popped.extend(self.range(positions.clone()).map(|element| element.to_vec()));
+        if end == End::Right {
+            popped.reverse();
+        }
+        match self {
+            _ if count == 0 => {}
+            List::Small(block) => block.remove(positions),
+            List::Large(_) => self.keep(if end == End::Left { count..len } else { 0..len - count }),
+        }
+        popped
+    }
+
     /// The element at a position.
     pub fn get(&self, position: usize) -> Option<Element<'_>> {
         match self {
@@ -149,6 +167,18 @@ fn put(block: &mut Packed, positions: Range<usize>, element: Cell<'_>) {
 fn push(block: &mut Packed, end: End, element: Cell<'_>) {
     let at = if end == End::Left { 0 } else { block.len() };
     put(block, at..at, element);
+}
+
+/// Takes the elements at some ascending positions out, and moves the rest of the block once.
+fn remove_all(block: &mut Packed, positions: &[usize]) {
+    let (Some(&first), Some(&last)) = (positions.first(), positions.last()) else { return };
+    let mut going = positions.iter().peekable();
+    let between = (first..).zip(block.range(first..last));
+    let staying =
+        between.filter_map(|(position, cell)| going.next_if_eq(&&position).is_none().then_some(cell));
+    let mut kept = Packed::default();
+    kept.splice(0..0, &Vec::from_iter(staying), usize::MAX);
+    block.splice_from(first..last + 1, &kept.iter());
 }
 
 impl From<Packed> for Blocks {
@@ -252,11 +282,7 @@ impl Blocks {
             left -= found.len();
             if !found.is_empty() {
                 found.sort_unstable();
-                self.change(at, |block| {
-                    for run in found.chunk_by(|one, next| one + 1 == *next).rev() {
-                        block.remove(run[0]..run[0] + run.len());
-                    }
-                });
+                self.change(at, |block| remove_all(block, &found));
             }
             has_emptied |= self.blocks[at].is_empty();
             looked += 1;
@@ -415,6 +441,10 @@ mod tests {
                         list.push(End::Right, &element);
                         model.push_back(element);
                     }
+                    4 if length < 1000 => {
+                        let pop = |_| if end == End::Left { model.pop_front() } else { model.pop_back() };
+                        prop_assert_eq!(list.pop_many(end, length % 9), Vec::from_iter((0..length % 9).filter_map(pop)));
+                    }
                     4 => {
                         let popped = if end == End::Left { model.pop_front() } else { model.pop_back() };
                         prop_assert_eq!(list.pop(end), popped);
@@ -432,8 +462,8 @@ mod tests {
                         if end == End::Left {
                             found.reverse();
                         }
-                        let removed = found.split_off(found.len().saturating_sub(2));
-                        prop_assert_eq!(list.remove_equal(&element, 2, end), removed.len());
+                        let removed = found.split_off(found.len().saturating_sub(3));
+                        prop_assert_eq!(list.remove_equal(&element, 3, end), removed.len());
                         let mut removed = removed;
                         removed.sort_unstable();
                         removed.iter().rev().for_each(|at| _ = model.remove(*at));

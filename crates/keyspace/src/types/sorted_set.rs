@@ -49,7 +49,7 @@ impl SortedSet {
             let len = scored::len(packed) + 1;
             match found {
                 Some((_, old)) if old == score => return Some(old),
-                Some((at, _)) => scored::remove(packed, at),
+                Some((at, _)) => scored::remove(packed, at..at + 1),
                 None if len <= LISTPACK_ENTRIES && packed.stays_small(len, cell.size()) => {}
                 None => {
                     self.enlarge();
@@ -89,7 +89,7 @@ impl SortedSet {
             SortedSet::Small(packed) => {
                 let at = packed.find::<EACH>(Cell::of(member))?;
                 let score = scored::at(packed, at).score;
-                scored::remove(packed, at);
+                scored::remove(packed, at..at + 1);
                 Some(score)
             }
             SortedSet::Large(ranking) => {
@@ -97,6 +97,15 @@ impl SortedSet {
                 ranking.remove(member, score);
                 Some(score)
             }
+        }
+    }
+
+    /// Removes the members at some ranks, which must be there.
+    pub fn remove_ranks(&mut self, ranks: Range<usize>) {
+        match self {
+            _ if ranks.is_empty() => {}
+            SortedSet::Small(packed) => scored::remove(packed, ranks),
+            SortedSet::Large(ranking) => ranking.remove_ranks(ranks),
         }
     }
 

@@ -162,23 +162,33 @@ impl Stream {
 
     /// Removes an entry; whether it was there.
     pub fn remove(&mut self, id: StreamId) -> bool {
-        let was_there = self.cut_one(id);
-        if was_there {
-            self.0.marks.deleted = self.0.marks.deleted.max(id);
-        }
-        was_there
+        self.remove_all(&[id]) > 0
     }
 
-    fn cut_one(&mut self, id: StreamId) -> bool {
-        let Some((first, block)) = self.0.blocks.spanning(&id, &id).next() else { return false };
-        let (first, mut begin) = (*first, 0);
-        let found = block.entries(first).find_map(|(end, entry)| {
-            let bytes = std::mem::replace(&mut begin, end)..end;
-            (entry.id == id).then_some(bytes)
-        });
-        let Some(bytes) = found else { return false };
-        self.cut(first, bytes, 1);
-        true
+    /// Removes the entries with these ids, which ascend strictly; how many were there.
+    pub fn remove_all(&mut self, ids: &[StreamId]) -> usize {
+        let before = self.0.len;
+        if let Some(greatest) = self.cut_all(ids) {
+            self.0.marks.deleted = self.0.marks.deleted.max(greatest);
+        }
+        before - self.0.len
+    }
+
+    /// Cuts entries out, with one pass over each of their blocks; the greatest id that was there. The ids ascend strictly.
+    fn cut_all(&mut self, mut ids: &[StreamId]) -> Option<StreamId> {
+        let mut greatest = None;
+        while let Some(last) = ids.last() {
+            let Some((first, block)) = self.0.blocks.spanning(last, last).next() else { break };
+            let first = *first;
+            let (earlier, own) = ids.split_at(ids.partition_point(|id| *id < first));
+            let (spans, found) = block.find_all(first, own);
+            if found.is_some() {
+                self.cut(first, &spans, spans.len());
+            }
+            greatest = greatest.max(found);
+            ids = earlier;
+        }
+        greatest
     }
 
     /// Whether a group has yet to read or to acknowledge an entry with this id.
@@ -188,11 +198,21 @@ impl Stream {
 
     /// Acknowledges an entry for all groups; whether it was pending in one.
     pub fn release(&mut self, id: StreamId) -> bool {
+        self.release_all(&[id])
+    }
+
+    /// The same for ascending ids. A group costs only what it has pending between the first and the last.
+    fn release_all(&mut self, ids: &[StreamId]) -> bool {
+        let (Some(&first), Some(&last)) = (ids.first(), ids.last()) else { return false };
         let State { groups, memory, .. } = &mut *self.0;
         let mut was_pending = false;
-        for group in groups.values_mut() {
+        for group in groups.values_mut().filter(|group| group.pending_len() > 0) {
+            let pending = group.pending(first, last).map(|(id, _)| id);
+            let released = Vec::from_iter(pending.filter(|id| ids.binary_search(id).is_ok()));
             *memory -= group.memory();
-            was_pending |= group.release(id);
+            for id in released {
+                was_pending |= group.release(id);
+            }
             *memory += group.memory();
         }
         was_pending
@@ -210,17 +230,23 @@ impl Stream {
             Keep::Newest(count) => (self.0.len.saturating_sub(count).min(most), None),
             Keep::From(first) => (most, Some(first)),
         };
+        let holders = Vec::from_iter(
+            self.0
+                .groups
+                .values()
+                .filter(|group| references == References::Respect && group.pending_len() > 0),
+        );
         let going: Vec<_> = self
             .range(StreamId::MIN, end.unwrap_or(StreamId::MAX))
             .map(|entry| entry.id)
             .take_while(|id| kept.is_none_or(|first| *id < first))
-            .filter(|id| references == References::Drop || !self.is_needed(*id))
+            .filter(|id| holders.iter().all(|group| group.pending_at(*id).is_none()))
             .take(most)
             .collect();
-        for id in &going {
-            self.release(*id);
-            self.cut_one(*id);
+        if references == References::Drop {
+            self.release_all(&going);
         }
+        self.cut_all(&going);
         going.len()
     }
 
@@ -237,20 +263,26 @@ impl Stream {
         let before = self.0.len;
         loop {
             let Some((first, block)) = self.0.blocks.iter().next() else { break };
-            let (first, entries) = (*first, block.entries(*first).take(left));
-            let (count, end) =
-                entries.take_while(|(_, entry)| goes(entry.id)).fold((0, 0), |(n, _), (end, _)| (n + 1, end));
+            let first = *first;
+            let goes_whole =
+                block.len() <= left && self.0.blocks.iter().nth(1).is_some_and(|(next, _)| goes(*next));
+            let (count, end) = if goes_whole {
+                (block.len(), 0)
+            } else {
+                let going = block.entries(first).take(left).take_while(|(_, entry)| goes(entry.id));
+                going.fold((0, 0), |(n, _), (end, _)| (n + 1, end))
+            };
             if count == 0 {
                 break;
             }
             left -= count;
-            self.cut(first, 0..end, count);
+            self.cut(first, std::slice::from_ref(&(0..end)), count);
         }
         before - self.0.len
     }
 
-    /// Cuts `count` entries out of a block.
-    fn cut(&mut self, first: StreamId, bytes: Range<usize>, count: usize) {
+    /// Cuts `count` entries out of a block. If those are all, their spans of bytes are not needed.
+    fn cut(&mut self, first: StreamId, spans: &[Range<usize>], count: usize) {
         let State { blocks, len, memory, .. } = &mut *self.0;
         let Some((_, block)) = blocks.find_mut(&first) else { return };
         *len -= count;
@@ -258,7 +290,7 @@ impl Stream {
         if block.len() == count {
             blocks.remove(&first);
         } else {
-            Arc::make_mut(block).cut(bytes, count);
+            Arc::make_mut(block).cut(spans, count);
             *memory += block.memory();
         }
     }
@@ -555,6 +587,17 @@ mod tests {
         assert_eq!(stream.len(), left.len());
         let entry = stream.range(id(95), id(95)).next().unwrap();
         assert!(entry.fields().eq([(&b"n"[..], b"xxxxx"[..].into()), (b"other", b"1"[..].into())]));
+    }
+
+    #[test]
+    fn many_entries_are_removed_together() {
+        let mut stream = stream(500);
+        let goes = |ms: &u64| ms.is_multiple_of(7) || (100..300).contains(ms);
+        let named = Vec::from_iter((0..600).filter(goes).map(id));
+        let left = Vec::from_iter((1..=500).filter(|ms| !goes(ms)));
+        assert_eq!(stream.remove_all(&named), 500 - left.len());
+        assert_eq!(ids(stream.range(StreamId::MIN, StreamId::MAX)), left);
+        assert_eq!((stream.remove_all(&named), stream.marks().deleted), (0, id(497)));
     }
 
     #[test]

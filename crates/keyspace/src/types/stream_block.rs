@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use slotcast_base::codec::{put_short, put_short_bytes, read_short, read_short_bytes, short_len};
 use slotcast_base::id::StreamId;
+use smallvec::SmallVec;
 
 use crate::containers::allocation::{granted_to, granted_to_arc, make_room, trim};
 use crate::containers::cell::{Cell, read_number};
@@ -19,6 +20,9 @@ use crate::types::element::Element;
 const BLOCK_BYTES: usize = 4096;
 /// Entries of a block. Finding one is a walk.
 const BLOCK_ENTRIES: usize = 256;
+
+/// The bytes of some entries in their block.
+type Spans = SmallVec<[Range<usize>; 1]>;
 
 /// One entry.
 #[derive(Clone, Copy, Debug)]
@@ -174,10 +178,40 @@ impl Block {
         })
     }
 
-    /// Cuts out the `count` entries that these bytes are.
-    pub fn cut(&mut self, bytes: Range<usize>, count: usize) {
+    /// Where the entries with these ascending ids are, and the greatest id among those that it has.
+    pub fn find_all(&self, first: StreamId, mut ids: &[StreamId]) -> (Spans, Option<StreamId>) {
+        let mut spans = Spans::new();
+        let mut greatest = None;
+        let mut begin = 0;
+        for (end, entry) in self.entries(first) {
+            while let Some((id, later)) = ids.split_first()
+                && *id <= entry.id
+            {
+                if *id == entry.id {
+                    spans.push(begin..end);
+                    greatest = Some(*id);
+                }
+                ids = later;
+            }
+            if ids.is_empty() {
+                break;
+            }
+            begin = end;
+        }
+        (spans, greatest)
+    }
+
+    /// Cuts out the `count` entries that these ascending spans of bytes are.
+    pub fn cut(&mut self, spans: &[Range<usize>], count: usize) {
         self.len -= count;
-        self.bytes.drain(bytes);
+        let size = self.bytes.len();
+        let mut gone = 0;
+        for (nth, span) in spans.iter().enumerate() {
+            gone += span.len();
+            let next = spans.get(nth + 1).map_or(size, |next| next.start);
+            self.bytes.copy_within(span.end..next, span.end - gone);
+        }
+        self.bytes.truncate(size - gone);
         trim(&mut self.bytes);
     }
 

@@ -23,14 +23,15 @@ pub enum Change<'a> {
     Insert(Node<'a>),
     /// More bytes for a string.
     Append(&'a [u8]),
-    Remove,
+    /// So many children go, which lie in one leaf. Of an object only one.
+    Remove(usize),
 }
 
 impl<'a> Change<'a> {
     fn value(self) -> Option<Node<'a>> {
         match self {
             Change::Replace(value) | Change::Supplant(value, ..) | Change::Insert(value) => Some(value),
-            Change::Append(_) | Change::Remove => None,
+            Change::Append(_) | Change::Remove(_) => None,
         }
     }
 
@@ -40,7 +41,7 @@ impl<'a> Change<'a> {
             Change::Replace(value) => value.entry.body.len().saturating_sub(body),
             Change::Supplant(value, ..) | Change::Insert(value) => value.entry.width(),
             Change::Append(more) => more.len(),
-            Change::Remove => 0,
+            Change::Remove(_) => 0,
         }
     }
 }
@@ -65,6 +66,9 @@ pub fn change_flat(
     }
     let (start, inserts) = (end - siblings.0.len(), matches!(change, Change::Insert(_)));
     let Some(old) = (if inserts { Some(Default::default()) } else { siblings.next() }) else { return true };
+    if let Change::Remove(count) = change {
+        siblings = siblings.starting_at(count - 1);
+    }
     let (end, len_before) = (end - siblings.0.len(), bytes.len());
     let growth = change.growth(old.body.len());
     if change.value().is_some_and(|value| value.large.is_some())
@@ -93,8 +97,8 @@ pub fn change_flat(
             set_head(bytes, start, Kind::String, old_body + more.len());
         }
         Change::Append(_) => {}
-        Change::Remove => {
-            *size = *size + comma - Node::flat(old).size_with_label();
+        Change::Remove(_) => {
+            *size = *size + comma - Entries(&bytes[start..end]).size();
             splice(bytes, start..end, &[]);
         }
     }
@@ -122,7 +126,7 @@ fn change_run(leaf: &mut Rope, position: usize, below: &[usize], change: &Change
     match (is_done, below, change) {
         (false, ..) => return None,
         (_, [], Change::Insert(_)) => leaf.len += 1,
-        (_, [], Change::Remove) => leaf.len -= 1,
+        (_, [], Change::Remove(count)) => leaf.len -= count,
         _ => {}
     }
     Some(leaf.split_to_fit())
@@ -146,7 +150,11 @@ fn change_child(leaf: &mut Rope, position: usize, change: &Change) -> Vec<Rope> 
         return following.unwrap_or_default();
     }
     let mut old = leaf.split_off(position);
-    let rest = old.split_off(if matches!(change, Change::Insert(_)) { 0 } else { 1 });
+    let rest = old.split_off(match change {
+        Change::Insert(_) => 0,
+        Change::Remove(count) => *count,
+        _ => 1,
+    });
     let new = match change {
         Change::Supplant(_, moved, _) => return vec![Rope::clone(moved), rest],
         Change::Replace(value) => Some(value.named(Node::of_leaf(&old).entry.name)),
@@ -197,7 +205,7 @@ fn change_names(object: &mut Container, position: usize, change: &Change) {
         index.remove(position, children.name(position));
     }
     change_rope(children, position, &[], change);
-    if let Some(index) = index.as_mut().filter(|_| !matches!(change, Change::Remove)) {
+    if let Some(index) = index.as_mut().filter(|_| !matches!(change, Change::Remove(_))) {
         let known = if let Change::Supplant(.., known) = change { *known } else { None };
         index.insert(position, known, |other| children.name(other));
     }

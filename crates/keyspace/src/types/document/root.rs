@@ -21,8 +21,6 @@ use crate::types::document::rope::Rope;
 
 /// Bytes behind a small document's entry: its nodes and its text's bytes, 16 bits each. A byte prints as six at most.
 const TRAILER: usize = 4;
-/// Removing an element costs about as much as copying so many.
-const REMOVAL_COST: usize = 4;
 
 type Location = SmallVec<[usize; 8]>;
 
@@ -155,11 +153,11 @@ impl Document {
                 let leaf = object.and_then(|object| object.large).map(|large| large.children.locate(last).0);
                 let moved = leaf.filter(|leaf| leaf.len == 1).map_or_else(|| leaf_of(member), Rope::clone);
                 let known = object.and_then(|object| object.large?.index.as_ref()?.known(last));
-                self.change_child(parent, last, &Change::Remove);
+                self.change_child(parent, last, &Change::Remove(1));
                 self.change(location, &Change::Supplant(Node::of_leaf(&moved), &moved, known));
             }
             Some((last, _)) if *position > last => {}
-            _ => self.change(location, &Change::Remove),
+            _ => self.change(location, &Change::Remove(1)),
         }
     }
 
@@ -169,13 +167,27 @@ impl Document {
         let len = node.len();
         let end = keep.end.min(len);
         let keep = keep.start.min(end)..end;
-        if node.large.is_some() && keep.len() < (len - keep.len()) * REMOVAL_COST {
+        if node.large.is_some() && keep.len() < len - keep.len() {
             let kept = Packer::of(node.children_from(keep.start).take(keep.len())).finish(Kind::Array);
             return self.replace(array, Node::of_container(&kept));
         }
-        for position in (0..keep.start).chain(keep.end..len).rev() {
-            self.change_child(array, position, &Change::Remove);
+        self.remove_range(array, keep.end..len);
+        self.remove_range(array, 0..keep.start);
+    }
+
+    /// Removes an array's elements in a range, a leaf at a time; how many there were.
+    pub fn remove_range(&mut self, array: &[usize], mut positions: Range<usize>) -> usize {
+        positions.end = positions.end.min(self.container(array, Kind::Array).map_or(0, Node::len));
+        let removed = positions.len();
+        while !positions.is_empty() {
+            let last = positions.end - 1;
+            let large = self.at(array).and_then(|node| node.large);
+            let in_leaf = 1 + large.map_or(last, |large| large.children.locate(last).1);
+            let count = in_leaf.min(positions.len());
+            positions.end -= count;
+            self.change_child(array, positions.end, &Change::Remove(count));
         }
+        removed
     }
 
     fn change_child(&mut self, parent: &[usize], position: usize, change: &Change) {

@@ -166,6 +166,11 @@ fn edit(document: &mut Document, model: &mut Model, dice: &mut Dice, grows: bool
             document.replace(&location, value.root());
             *target = new;
         }
+        ("[]", 1) if !grows && dice.below(2) == 0 => {
+            let end = position + dice.below(len + 1);
+            let removed = document.remove_range(&location, position..end);
+            assert_eq!(removed, target.1.drain(position..end.min(len)).count());
+        }
         ("[]", 1) if !grows => {
             let keep = dice.below(3).min(len)..dice.pick(&[len, len, len, position]);
             document.trim(&location, keep.clone());
