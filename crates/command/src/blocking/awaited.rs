@@ -108,6 +108,17 @@ impl Awaited {
         Some(delivered.min(locked.now()))
     }
 
+    /// An item for each request like this one that can claim entries of a key now.
+    pub fn claims<'a>(&self, locked: &'a Locked<'_>, key: &[u8]) -> Option<impl Iterator + use<'a>> {
+        let What::Unread(group, count) = &self.what else { return None };
+        let least = self.claim?;
+        let now = locked.now();
+        let stream = Stream::of(locked.collection(locked.live(key)?)?)?;
+        let idle =
+            stream.claimable(stream.group(group)?).map(move |(delivered, _)| now.saturating_sub(delivered));
+        Some(idle.take_while(move |idle| *idle >= least).step_by((*count).max(1)))
+    }
+
     /// The id behind which an XREAD reads a key.
     pub fn reads_behind(&self, key: &[u8]) -> Option<StreamId> {
         let What::Entries(ids) = &self.what else { return None };

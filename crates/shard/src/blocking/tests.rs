@@ -148,3 +148,15 @@ async fn one_claimer_keeps_the_alarm_and_hands_it_on() {
     leader.write("XCLAIM s g c 0 1 IDLE 7200000");
     assert_eq!(leader.turns(), [1]);
 }
+
+#[tokio::test]
+async fn claimers_get_their_turns_together() {
+    let leader =
+        Leader::after(&["XGROUP CREATE s g $ MKSTREAM", "XADD s 1 f v", "XADD s 2 f v", "XADD s 3 f v"]);
+    leader.write("XREADGROUP GROUP g c STREAMS s >");
+    for ticket in 0..4 {
+        leader.wait(ticket, "XREADGROUP GROUP g c COUNT 2 BLOCK 0 CLAIM 3600000 STREAMS s >");
+    }
+    leader.write("XNACK s g FAIL IDS 3 1 2 3");
+    assert_eq!(leader.turns(), [0, 1]);
+}

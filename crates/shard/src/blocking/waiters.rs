@@ -223,13 +223,13 @@ impl Competitors {
                 && (!waiter.awaited.queue.is_empty() || waiter.awaited.served_by(locked, key) > 0)
         };
         self.queue.advance(has_turn, |waiter| called.push(waiter.clone()));
-        called.extend(self.first_claimer(locked, key).cloned());
+        self.call_claimers(locked, key, called);
     }
 
-    /// The waiter that came first among those that can claim an entry now. Sets the alarm.
-    fn first_claimer(&self, locked: &Locked<'_>, key: &[u8]) -> Option<&Arc<Waiter>> {
-        let ((least, _), keeper) = self.claimers.first_key_value()?;
-        let idle_since = keeper.awaited.idle_since(locked, key)?;
+    /// The same for those that can claim an entry now. Sets the alarm.
+    fn call_claimers(&self, locked: &Locked<'_>, key: &[u8], called: &mut Vec<Arc<Waiter>>) {
+        let Some(((least, _), keeper)) = self.claimers.first_key_value() else { return };
+        let Some(idle_since) = keeper.awaited.idle_since(locked, key) else { return };
         let due = idle_since.saturating_add(*least);
         // The waiter that is asked may go away without the entry, and then no change tells the others.
         keeper.advance_alarm(if due > locked.now() { due } else { locked.now() + RECHECK_MS });
@@ -237,10 +237,21 @@ impl Competitors {
             std::iter::successors(self.claimers.first_key_value(), |((least, _), _)| {
                 self.claimers.range((*least, u64::MAX)..).next()
             });
-        first_of_each_idle_time
+        let mut firsts: Vec<_> = first_of_each_idle_time
             .take_while(|((least, _), _)| idle_since.saturating_add(*least) <= locked.now())
-            .map(|(_, waiter)| waiter)
-            .min_by_key(|waiter| waiter.arrival())
+            .collect();
+        firsts.sort_unstable_by_key(|(_, waiter)| waiter.arrival());
+        // The answer to a claimer that is asked already brings the next look.
+        let Some(&(&(least, arrival), first)) =
+            firsts.first().filter(|(_, first)| !first.is_asked.load(Relaxed))
+        else {
+            return;
+        };
+        // Those with the same idle time go with it, unless they would overtake one with another.
+        let next_other = firsts.get(1).map_or(u64::MAX, |(_, waiter)| waiter.arrival());
+        let alike = self.claimers.range((least, arrival)..(least, next_other));
+        let claims = first.awaited.claims(locked, key).into_iter().flatten();
+        called.extend(alike.zip(claims).map(|((_, waiter), _)| waiter.clone()));
     }
 }
 
