@@ -16,7 +16,7 @@ def pops_pass_no_waiter(site: Site) -> list[str]:
     for way in map(site.ways.get, ["Redis", *CLUSTER_WRITERS]):
         leader = way.server if way.name == "Redis" else site.nodes[0]
         with Probe(leader.port) as first, Probe(way.port) as second:
-            first.ask("DEL", "jobs", "done")
+            first.ask_all(parse("DEL jobs; DEL done"))
             send(first, "BLPOP jobs 0")
             wait("a client waits", lambda leader=leader: leader.info("clients")["blocked_clients"] == "1")
             send(second, "RPUSH jobs a; BLPOP jobs 0; SET done 1")
@@ -31,7 +31,7 @@ def elements_go_back(site: Site) -> list[str]:
     probes = {name: Probe(site.ways[name].port) for name in CLUSTER_WRITERS}
     with site.hung_disks():
         for name, probe in probes.items():
-            send(probe, f"RPUSH '{name}' a b c; BLPOP '{name}' 0; BLPOP '{name}' 0; SET 'popped at {name}' 1")
+            send(probe, f'RPUSH "{name}" a b c; BLPOP "{name}" 0; BLPOP "{name}" 0; SET "popped at {name}" 1')
             probe.close()
         # The replies are to be late.
         time.sleep(0.7)

@@ -295,6 +295,12 @@ impl Waiters {
         self.count.load(Relaxed) > 0 && self.filter.may_hold(self.hasher.hash_one(key))
     }
 
+    /// Whether somebody waits at a key for what a request would take from it.
+    pub fn has_competitor(&self, key: &[u8], awaited: &Awaited) -> bool {
+        self.may_want(key)
+            && self.queues.lock().get(key).is_some_and(|of_key| of_key.contains_key(&awaited.queue))
+    }
+
     /// Whether nobody waits.
     pub fn is_empty(&self) -> bool {
         self.count.load(Relaxed) == 0

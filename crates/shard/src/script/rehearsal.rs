@@ -283,7 +283,7 @@ impl Rehearsal {
         for key in &awaited.keys {
             let slot = slot_of(key);
             let is_free = shard.ownership.serves(slot) && !shard.keyspace.reserved.has(slot);
-            if !is_free || !job.only_reads() && shard.waiters.may_want(key) {
+            if !is_free || !job.only_reads() && shard.waiters.has_competitor(key, &awaited) {
                 return true;
             }
             self.draft.inspect(key, &mut |locked| finds |= awaited.finds(locked, key));
