@@ -33,7 +33,7 @@ impl Connection {
             own: size_of::<Self>() + self.socket.bytes() + self.bytes_of_spans(),
             input: self.received(),
             input_free: self.input.free() + received.map_or(0, Input::free),
-            output: self.output.capacity() + self.input.replies_len(),
+            output: self.held_output() + self.input.replies_len(),
             transaction: self.session.transaction.bytes(),
             waiter,
             names: self.session.bytes_of_names(),

@@ -40,6 +40,13 @@ impl Connection {
         Poll::Pending
     }
 
+    /// The memory of its unsent replies. A short one that only waits for the other connections' turns is not worth telling anybody.
+    pub(super) fn held_output(&self) -> usize {
+        Some(self.output.capacity())
+            .filter(|bytes| *bytes > BATCHED_BYTES || self.stall.is_some())
+            .unwrap_or(0)
+    }
+
     /// Sends as much of `out` as the socket takes and keeps the rest.
     pub(crate) fn send_or_keep(&mut self, task: &mut TaskContext<'_>, out: &[u8]) -> io::Result<()> {
         let mut sent = 0;
