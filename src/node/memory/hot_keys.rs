@@ -121,8 +121,11 @@ fn send(server: &Server, bus: &Bus, sweeps: &mut BTreeMap<(GroupId, u32), Sweeps
     }
     let peers = server.budget.peers.load();
     let replicas = Replicas { shards: &shards, view: Some(&view), budget: &server.budget };
-    let budget = swept_at_once(replicas.fills(live.maxmemory, &peers))
-        / sweeps.values().filter(|sweeps| sweeps.current.is_some()).count().max(1);
+    // A new leader may have come by snapshot, and know no uses until it has been told all.
+    let tells_all = sweeps.values().any(|sweeps| matches!(sweeps.current, Some((_, true))));
+    let records =
+        if tells_all { SWEPT_AT_ONCE } else { swept_at_once(replicas.fills(live.maxmemory, &peers)) };
+    let budget = records / sweeps.values().filter(|sweeps| sweeps.current.is_some()).count().max(1);
     for (((id, _), shard), sweeps) in databases.iter().zip(sweeps.values_mut()) {
         let Some(message) = sweeps.step(shard, budget.max(1), only_tokens) else { continue };
         let replicas = view.topology.shards.get(id).into_iter().flat_map(|shard| shard.copies.keys());

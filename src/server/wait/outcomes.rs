@@ -160,9 +160,13 @@ fn complete(
         }
         Placement::Transaction(None, block) if has_published() => block.executed = Some(Default::default()),
         Placement::Message if has_published() => {}
-        // Its messages go out if the write before them commits after all.
+        // Its messages go out if the write before them commits after all, unless they follow a read that is put off.
         Placement::Transaction(None, _) | Placement::Message => {
-            executed.reply = outcomes.first().filter(|first| first.is_uncertain)?.shared.clone();
+            executed.reply = outcomes
+                .first()
+                .filter(|first| first.is_uncertain && first.next <= first.reached)?
+                .shared
+                .clone();
         }
         Placement::Refused(_) => {}
     }

@@ -119,6 +119,11 @@ impl Awaited {
         Some(idle.take_while(move |idle| *idle >= least).step_by((*count).max(1)))
     }
 
+    /// How many entries an XREADGROUP takes at a time.
+    pub fn count(&self) -> Option<usize> {
+        if let What::Unread(_, count) = self.what { Some(count) } else { None }
+    }
+
     /// The id behind which an XREAD reads a key.
     pub fn reads_behind(&self, key: &[u8]) -> Option<StreamId> {
         let What::Entries(ids) = &self.what else { return None };

@@ -19,6 +19,7 @@ use openraft::raft::{
     VoteRequest, VoteResponse,
 };
 use openraft::{AnyError, OptionalSend};
+use slotcast_base::chores::Haste;
 use slotcast_base::id::MemberId;
 use slotcast_net::bus::call::{Lane, Peer, PendingAnswer};
 use tokio::time::{Instant, timeout};
@@ -235,6 +236,8 @@ impl Client {
     }
 
     async fn send_chunks(&self, transfer: (MemberId, u64), mut cut: Pulling) -> Result<u32, AnyError> {
+        // A file that is written meanwhile would pay for this too, and its cut would keep half of the buffer for long.
+        let _haste = Haste::begin();
         let mut under_way = VecDeque::new();
         let mut number = 0;
         let pause = |number: u32| if number.is_multiple_of(2) { CHUNK_PAUSE } else { Duration::ZERO };

@@ -247,9 +247,10 @@ impl Competitors {
         else {
             return;
         };
-        // Those with the same idle time go with it, unless they would overtake one with another.
+        // Those with the same idle time and count go with it, unless they would overtake one with another.
         let next_other = firsts.get(1).map_or(u64::MAX, |(_, waiter)| waiter.arrival());
         let alike = self.claimers.range((least, arrival)..(least, next_other));
+        let alike = alike.take_while(|(_, waiter)| waiter.awaited.count() == first.awaited.count());
         let claims = first.awaited.claims(locked, key).into_iter().flatten();
         called.extend(alike.zip(claims).map(|((_, waiter), _)| waiter.clone()));
     }

@@ -81,6 +81,7 @@ impl Gather<'_, '_> {
 
     /// Holds what the scripts of the request at hand will publish, if that has to wait for its turn.
     pub(super) fn hold_scripts_messages(&mut self) -> Option<Postponed> {
+        self.has_postponed |= self.slot.is_none() && self.turn.is_divided() && self.mixes();
         self.postpones().then(|| Postponed::new(self.jobs.caller(self.turn, self.session), Vec::new()))
     }
 
