@@ -111,6 +111,8 @@ pub(crate) struct Connection {
     /// There may be whole requests in `input`.
     pub(super) runnable: bool,
     pub(super) closing: bool,
+    /// A run with writes has just been answered, and the connection has not been idle since.
+    pub(super) follows_write: bool,
     /// Whatever it still sends is ignored: its bytes are no request, its requests are dropped, or the node stops.
     refused: bool,
     /// Its client has closed it, or has been told to drop its cache.
@@ -190,6 +192,7 @@ impl Connection {
             holdings: Holdings::default(),
             runnable: false,
             closing: false,
+            follows_write: false,
             refused: false,
             knows_of_close: false,
             delay: Delay::default(),
@@ -301,7 +304,7 @@ impl Connection {
         ready!(self.socket.poll_read(task, &mut buffer))?;
         self.server.context.metrics.input_bytes.add(buffer.filled().len() as u64);
         // Who had to ask a leader last time probably has to again. Its answer does not cover these requests.
-        scratch.batch.probes = !self.confirmed.is_empty();
+        scratch.batch.probes = !self.confirmed.is_empty() && !self.follows_write;
         self.confirmed.clear();
         Poll::Ready(Ok(buffer.filled().len()))
     }
@@ -454,6 +457,7 @@ impl Connection {
     fn poll_receive(&mut self, task: &mut TaskContext<'_>, scratch: &mut Scratch) -> Poll<io::Result<Halt>> {
         let Poll::Ready(count) = self.poll_read(task, scratch)? else {
             self.delay.end();
+            self.follows_write = false;
             // A pipeline may take many reads. It is over when nothing more comes, and no part of a request is left.
             if self.waited_in_vain.is_some() && self.received() == 0 && !self.socket.has_unread() {
                 self.waited_in_vain = None;

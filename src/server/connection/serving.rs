@@ -3,10 +3,11 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
+use slotcast_session::entry::Entry;
 use slotcast_wire::request::{Limits, ProtocolError, RequestParser};
 use tracing::debug;
 
-use crate::server::connection::batch::Batch;
+use crate::server::connection::batch::{Batch, Prepared};
 use crate::server::connection::input::Input;
 use crate::server::connection::{Connection, Halt, Scratch, WRITE_BYTES};
 use crate::server::dispatch::Dispatch;
@@ -65,6 +66,7 @@ impl Connection {
         }
         dispatch.client.session.client.last_active.store(dispatch.turn.now, Relaxed);
         dispatch.resume(*recorded, self.queue_head.take());
+        dispatch.follows_write = std::mem::take(&mut self.follows_write);
         dispatch.expect_requests(&mut self.written, deadlines);
         let (at, halt) = dispatch_all(&mut dispatch, (buf, gaps), (parser, &limits), batch, refused);
         if at > 0 {
@@ -100,6 +102,15 @@ fn dispatch_all(
         batch.prefetch(&buf[at..], keyspace_of, |key| tracked.prefetch(key));
         for (number, prepared) in batch.requests().iter().enumerate() {
             let consumed = prepared.consumed();
+            if dispatch.follows_write
+                && let Some(entry) = ahead_of_write(dispatch, &batch.requests()[number..])
+            {
+                *parser = RequestParser::default();
+                let run = dispatch.gather(limits, gaps).submit_ahead_of_write(&buf[at..], batch, number);
+                let pending =
+                    |run| Pending { entry, length: consumed, took: None, awaited: Awaited::Run(run) };
+                break 'turn run.map(pending).map_or(Halt::Full, Halt::Wait);
+            }
             match dispatch.request(prepared, &buf[at..]) {
                 Step::Done if dispatch.client.out.len() < WRITE_BYTES => at += consumed,
                 Step::Done => {
@@ -134,6 +145,14 @@ fn dispatch_all(
         }
     };
     (at, halt)
+}
+
+/// The row of the first request, if that can share the round of a write behind it. It then waits for that write's disks, so this is
+/// only for requests that were pipelined behind a write anyway.
+fn ahead_of_write(dispatch: &mut Dispatch<'_>, requests: &[Prepared]) -> Option<&'static Entry> {
+    let entry = requests.first()?.entry.filter(|entry| dispatch.may_precede_write(entry))?;
+    dispatch.follows_write = false;
+    requests.iter().filter_map(|next| next.entry).any(|next| next.command.is_write()).then_some(entry)
 }
 
 /// What follows from a request that was not finished at once: the bytes that are done with, and how the turn ends.

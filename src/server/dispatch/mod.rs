@@ -98,6 +98,8 @@ use crate::server::{SINGLE, Server, awaited_stage};
 pub struct Dispatch<'a> {
     pub turn: Turn<'a>,
     pub client: Requester<'a>,
+    /// The turn's requests have arrived while a write of their connection was under way.
+    pub follows_write: bool,
     fills: EarlyFills<'a>,
     screen: Screen,
     router: Router<'a>,
@@ -144,6 +146,7 @@ impl<'a> Dispatch<'a> {
             router: Router::new(selected),
             scripts: ScriptJobs::default(),
             executor,
+            follows_write: false,
             goes_alone: false,
             has_pop_behind: false,
         }
@@ -328,6 +331,22 @@ impl<'a> Dispatch<'a> {
         let rules =
             BatchRules { limits, gaps, outbox: client.outbox, goes_alone, times_all: recorder.looks_at_all };
         Gather::new(turn, client.session, router, admission, scripts, rules)
+    }
+
+    /// Whether a request would wait for other nodes by itself, which a write behind it can spare it: a message, or a follower's read.
+    pub fn may_precede_write(&self, entry: &Entry) -> bool {
+        let session = &*self.client.session;
+        let Some(only) =
+            self.turn.undivided().filter(|_| session.is_undisturbed() && session.login.is_authenticated())
+        else {
+            return false;
+        };
+        if entry.session.is_some() {
+            return matches!(entry.name, "publish" | "spublish");
+        }
+        let is_current =
+            self.turn.confirmed.has(only) || self.turn.view.as_ref().is_some_and(|view| view.serves(only));
+        matches!(entry.command.run, Run::Read(_)) && !is_current
     }
 
     /// Answers and records a member of a run, whose turn has come. `request` has its bytes.

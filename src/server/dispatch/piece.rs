@@ -63,7 +63,7 @@ pub fn propose_holding(
 ) -> oneshot::Receiver<PieceReply> {
     let (mut reply, receiver) = ReturnAddress::here();
     if let Some(messages) = messages {
-        reply.held.push_back(Hold { step: 0, is_inside: true, caller: messages.caller() });
+        reply.held.push_back(Hold { step: Some(0), is_inside: true, caller: messages.caller() });
     }
     let piece = Piece {
         asker: asker(session),

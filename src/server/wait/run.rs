@@ -90,6 +90,7 @@ impl Connection {
     fn note_writes(&mut self, run: &Run, outcomes: &[Outcome]) {
         let pieces = run.members.iter().flat_map(|member| member.placement.pieces(&run.parts));
         let last = pieces.copied().map(usize::from).rfind(|piece| outcomes[*piece].index > Some(0));
+        self.follows_write = last.is_some() && self.session.port.standalone;
         for piece in (0..outcomes.len()).filter(|piece| Some(*piece) != last).chain(last) {
             if let Some(index) = outcomes[piece].index {
                 self.note_write(run.pieces[piece].shard, index);

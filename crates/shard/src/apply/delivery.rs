@@ -6,37 +6,35 @@ use crate::forwarding::outcome::{NEXT_REQUEST, TALLY};
 /// How far the messages of one batch have come.
 pub(crate) struct Delivery<'a> {
     logged: LoggedMessages<'a>,
-    /// The step that was begun last.
-    step: Option<u32>,
-    /// That step's messages, each with the number of its requests that precede it.
+    /// How many steps have begun.
+    begun: u32,
+    /// The messages of the last one's scripts, each with the number of its requests that precede it.
     due: Vec<(u32, &'a [u8])>,
 }
 
 impl<'a> Delivery<'a> {
     pub fn new(mut logged: LoggedMessages<'a>) -> Self {
         logged.copies.reverse();
-        Self { logged, step: None, due: Vec::new() }
+        Self { logged, begun: 0, due: Vec::new() }
     }
 
     /// Delivers the last step's messages. They wait until now, because the leader may have ended the batch there, and the sender
     /// then publishes some of them as requests of their own.
     pub fn begin_step(&mut self, mut deliver: impl FnMut(MessageId, &[u8], &[&[u8]])) {
+        let copies = std::iter::from_fn(|| self.logged.copies.pop_if(|copy| copy.behind == self.begun));
+        self.due.splice(..0, copies.map(|copy| (copy.preceding, copy.request)));
         // The sort is stable, so a transaction's own message stays in front of the script that follows it.
         self.due.sort_by_key(|(preceding, _)| *preceding);
         for (_, request) in self.due.drain(..) {
             deliver(self.logged.id, request, &self.logged.lagging);
             self.logged.id.nth = self.logged.id.nth.saturating_add(1);
         }
-        let step = self.step.map_or(0, |last| last + 1);
-        self.step = Some(step);
-        while let Some(copy) = self.logged.copies.pop_if(|copy| copy.step == step) {
-            self.due.push((copy.preceding, copy.request));
-        }
+        self.begun += 1;
     }
 
     /// Takes the [messages](crate::forwarding::outcome::Told::messages) of the present step's scripts.
     pub fn add(&mut self, told: &[&'a [u8]]) {
-        if self.step >= Some(self.logged.steps) {
+        if self.begun > self.logged.steps {
             return;
         }
         let mut preceding = 0;
@@ -57,13 +55,21 @@ mod tests {
 
     #[test]
     fn a_steps_messages_go_before_the_next_step_in_the_order_of_their_requests() {
-        let copy =
-            |step, preceding, request: &'static str| Copied { step, preceding, request: request.as_bytes() };
+        let copy = |behind, preceding, request: &'static str| Copied {
+            behind,
+            preceding,
+            request: request.as_bytes(),
+        };
         let logged = LoggedMessages {
             id: MessageId { series: Series { publisher: u64::MAX, batch: 2 }, nth: 0 },
             steps: 2,
             lagging: vec![b"node"],
-            copies: vec![copy(0, 1, "b"), copy(0, u32::MAX, "d"), copy(1, u32::MAX, "e")],
+            copies: vec![
+                copy(0, u32::MAX, "-"),
+                copy(1, 1, "b"),
+                copy(1, u32::MAX, "d"),
+                copy(2, u32::MAX, "e"),
+            ],
         };
         let bytes = logged.bytes();
         assert_eq!(LoggedMessages::read(&bytes).as_ref(), Ok(&logged));
@@ -75,6 +81,6 @@ mod tests {
             delivery.add(told);
             seen
         });
-        assert_eq!(delivered, ["", "0a1b2c3d", "4e", ""]);
+        assert_eq!(delivered, ["0-", "1a2b3c4d", "5e", ""]);
     }
 }

@@ -45,7 +45,8 @@ impl ShardMachine {
         }
         if let Some(proto) = tag.kept {
             self.keep_replies(entry, tag, proto);
-        } else if let Some(piece) = self.shard.outbound.take(&tag) {
+        } else if let Some(mut piece) = self.shard.outbound.take(&tag) {
+            piece.reply.note_start();
             let answer = self.piece(piece, entry);
             entry.answers.push(answer);
         }
@@ -197,7 +198,7 @@ mod tests {
     fn neither_a_replay_nor_a_repeat_delivers_a_logged_message() {
         let entry = |number| {
             let id = MessageId { series: Series { publisher: 1, batch: number }, nth: 0 };
-            let copies = vec![Copied { step: 0, preceding: u32::MAX, request: &b"message"[..] }];
+            let copies = vec![Copied { behind: 1, preceding: u32::MAX, request: &b"message"[..] }];
             let messages = LoggedMessages { id, steps: 1, lagging: Vec::new(), copies }.bytes();
             let tag = Tag { life: 7, number, floor: 0, units: 2, kept: None, is_stamped: false };
             let mut bytes = Vec::new();

@@ -43,9 +43,9 @@ impl MessageId {
 /// A message that the client itself has sent. Those of scripts are in their answers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Copied<R> {
-    /// The logged step that it is part of, or follows.
-    pub step: u32,
-    /// How many of that step's requests precede it.
+    /// How many logged steps precede it, with the one that it may be part of.
+    pub behind: u32,
+    /// How many of the last one's requests precede it.
     pub preceding: u32,
     /// The PUBLISH or SPUBLISH.
     pub request: R,
@@ -72,7 +72,7 @@ impl<'a> LoggedMessages<'a> {
         put_short(&mut out, self.steps.into());
         put_list(&mut out, &self.lagging, |out, node| put_short_bytes(out, node));
         put_list(&mut out, &self.copies, |out, copy| {
-            put_short(out, copy.step.into());
+            put_short(out, copy.behind.into());
             put_short(out, copy.preceding.into());
             put_short_bytes(out, copy.request);
         });
@@ -84,7 +84,7 @@ impl<'a> LoggedMessages<'a> {
         let from = &mut bytes;
         let copy = |from: &mut &'a [u8]| {
             Ok(Copied {
-                step: read_number(from)?,
+                behind: read_number(from)?,
                 preceding: read_number(from)?,
                 request: read_short_bytes(from)?,
             })

@@ -13,7 +13,6 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use slotcast_base::id::GroupId;
 use slotcast_base::version;
-use slotcast_command::script::caller::Caller;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 

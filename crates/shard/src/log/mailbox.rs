@@ -18,8 +18,8 @@ pub struct ReturnAddress {
 
 /// Messages that wait for a step of their piece.
 pub struct Hold {
-    /// The step's number.
-    pub step: usize,
+    /// The step's number; `None`: they precede the first.
+    pub step: Option<usize>,
     /// The step is a transaction that has queued them. Otherwise they follow it, whatever its reply is.
     pub is_inside: bool,
     /// Who has them.
@@ -46,6 +46,17 @@ impl ReturnAddress {
     /// A step has its reply, and `has_committed` if it is a transaction that has executed. Lets its messages go.
     #[inline]
     pub fn note_step(&mut self, step: usize, has_committed: bool) {
+        self.release(Some(step), has_committed);
+    }
+
+    /// The first step is about to execute.
+    #[inline]
+    pub fn note_start(&mut self) {
+        self.release(None, false);
+    }
+
+    #[inline]
+    fn release(&mut self, step: Option<usize>, has_committed: bool) {
         while self.held.front().is_some_and(|hold| hold.step == step)
             && let Some(hold) = self.held.pop_front()
         {
@@ -57,7 +68,7 @@ impl ReturnAddress {
 
     /// A step is refused. The messages that merely follow it are left to the connection, which repeats it first.
     pub fn note_refusal(&mut self, step: usize) {
-        self.held.retain(|hold| hold.is_inside && hold.step > step);
+        self.held.retain(|hold| hold.is_inside && hold.step > Some(step));
     }
 
     /// Answers, if anybody still waits.

@@ -57,15 +57,15 @@ impl Gather<'_, '_> {
         let is_inside = piece.is_some();
         let postpones = self.postpones();
         let draft = &mut self.pieces[piece.unwrap_or(0)];
-        let logged_step = (draft.logged_steps() + u32::from(is_inside)).checked_sub(1);
+        let behind = draft.logged_steps() + u32::from(is_inside);
         for (preceding, request) in &queued {
             let message = message_of(request.as_args());
             self.bytes += message.encoded_len();
             if postpones {
                 self.channels.extend(message.sharded.then(|| slot_of(message.channel)));
-            } else if let Some(step) = logged_step.filter(|_| self.turn.is_standalone()) {
+            } else if self.turn.is_standalone() {
                 let preceding = if is_inside { *preceding as u32 } else { u32::MAX };
-                self.copies.push(Copied { step, preceding, request: request.clone() });
+                self.copies.push(Copied { behind, preceding, request: request.clone() });
             }
         }
         if postpones && !is_inside {
@@ -74,7 +74,7 @@ impl Gather<'_, '_> {
         let client = self.jobs.caller(self.turn, self.session);
         let messages =
             if postpones { Postponed::new(client, queued) } else { Postponed::until_commit(client, queued) };
-        let step = draft.steps.len() - usize::from(!is_inside);
+        let step = draft.steps.len().checked_sub(usize::from(!is_inside));
         draft.held.push_back(Hold { step, is_inside, caller: messages.caller() });
         Some(messages)
     }
@@ -88,12 +88,11 @@ impl Gather<'_, '_> {
     /// What the log has to carry of the first piece's messages, if anything. With several shards a write may overtake a message,
     /// unless that is for its slot.
     pub(super) fn logged_messages(&mut self) -> Vec<u8> {
-        let Some(first) = self.pieces.first().filter(|first| first.has_writes && first.steps.len() > 1)
-        else {
+        let Some(first) = self.pieces.first().filter(|first| first.has_writes) else {
             return Vec::new();
         };
         let steps = self.prompt_steps.min(first.logged_steps() - 1);
-        self.copies.retain(|copy| copy.step < steps);
+        self.copies.retain(|copy| copy.behind <= steps);
         let is_needed = match self.is_undivided {
             true => !self.copies.is_empty() || self.run.has_jobs && steps > 0,
             false => self.copies.iter().any(|copy| message_of(copy.request.as_args()).sharded),
@@ -105,7 +104,7 @@ impl Gather<'_, '_> {
         self.jobs.caller(self.turn, self.session).number_messages(series);
         let lagging = self.turn.server.publisher.lagging.lock().clone();
         let copies = self.copies.iter().map(|copy| Copied {
-            step: copy.step,
+            behind: copy.behind,
             preceding: copy.preceding,
             request: copy.request.encoded(),
         });

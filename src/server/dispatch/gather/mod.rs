@@ -1,6 +1,6 @@
 //! Gathering a connection's consecutive requests into a [`Run`]: one piece for each shard, all submitted at once.
 //!
-//! The first is one that the dispatcher has to send to a leader. Every request behind it joins, unless its row
+//! The first is one that needs another node or a log. Every request behind it joins, unless its row
 //! [says why it cannot](Entry::why_unbatched) or it would have to wait. That one ends the run, and is dispatched when the run has been
 //! answered. So the requests of one shard take effect in their order, those of different shards in any.
 //!
@@ -171,6 +171,18 @@ impl<'a, 'd> Gather<'a, 'd> {
         Some(run)
     }
 
+    /// The same if that request is a read or a message which the dispatcher has not seen. `None`: no write joins it.
+    pub fn submit_ahead_of_write(mut self, buf: &[u8], batch: &mut Batch, first: usize) -> Option<Run> {
+        let shard = self.router.holder(self.turn, self.session, self.turn.undivided()?).ok()?;
+        if shard.outbound.is_relayed || self.rules.goes_alone || !self.mixes() {
+            return None;
+        }
+        self.pieces.push(Draft::new(shard));
+        self.run.may_come_back = true;
+        self.place_followers(buf, batch, first);
+        (self.pieces[0].has_writes && self.run.members[0].bytes.start == 0).then(|| self.submit_all())
+    }
+
     /// The first request, if others may join it.
     fn begin<'b>(&mut self, buf: &[u8], batch: &'b Batch, first: usize) -> Option<&'b Prepared> {
         let prepared = batch.requests().get(first)?;
@@ -185,12 +197,20 @@ impl<'a, 'd> Gather<'a, 'd> {
     /// Takes the requests from number `next` on that fit, and submits all.
     fn go_on(&mut self, buf: &[u8], batch: &mut Batch, next: usize) -> Run {
         if self.has_followers(buf) && self.may_be_joined() {
-            let database = self.session.database;
-            let caching = std::mem::take(&mut self.session.tracking.caching);
-            self.place_all(buf, batch, next);
-            self.session.database = database;
-            self.session.tracking.caching = caching;
+            self.place_followers(buf, batch, next);
         }
+        self.submit_all()
+    }
+
+    fn place_followers(&mut self, buf: &[u8], batch: &mut Batch, next: usize) {
+        let database = self.session.database;
+        let caching = std::mem::take(&mut self.session.tracking.caching);
+        self.place_all(buf, batch, next);
+        self.session.database = database;
+        self.session.tracking.caching = caching;
+    }
+
+    fn submit_all(&mut self) -> Run {
         self.pieces.retain(|draft| !draft.steps.is_empty());
         let mut messages = self.logged_messages();
         self.run.charges.extend(self.admission.take_charge(self.turn));
