@@ -167,7 +167,7 @@ impl<'a> Errand<'a> {
             |out: &mut Vec<u8>, numbers: &[u64]| numbers.iter().for_each(|number| put_short(out, *number));
         match self {
             Errand::Write(Write { tag, proto, is_tracked, may_fail, user, units, scripts, messages }) => {
-                out.push(0);
+                out.push(if messages.is_empty() { 0 } else { 10 });
                 out.extend(tag.bytes());
                 out.extend([*proto == Proto::Resp3, *is_tracked, *may_fail].map(u8::from));
                 [user, units].into_iter().for_each(|bytes| put_short_bytes(out, bytes));
@@ -175,7 +175,9 @@ impl<'a> Errand<'a> {
                     put_short(out, (*place).into());
                     script.put(out);
                 });
-                out.extend_from_slice(messages);
+                if !messages.is_empty() {
+                    put_short_bytes(out, messages);
+                }
             }
             Errand::Index => out.push(1),
             Errand::Read { proto, is_stamped, database, slots, requests } => {
@@ -230,7 +232,7 @@ impl<'a> Errand<'a> {
     fn read(from: &mut &'a [u8]) -> Result<Self, Malformed> {
         let proto = |from: &mut &[u8]| Ok(if read_flag(from)? { Proto::Resp3 } else { Proto::Resp2 });
         Ok(match take(from)? {
-            [0] => Errand::Write(Write {
+            [kind @ (0 | 10)] => Errand::Write(Write {
                 tag: Tag::read(from)?,
                 proto: proto(from)?,
                 is_tracked: read_flag(from)?,
@@ -238,7 +240,7 @@ impl<'a> Errand<'a> {
                 user: read_short_bytes(from)?,
                 units: read_short_bytes(from)?,
                 scripts: read_list(from, |from| Ok((read_number(from)?, Script::read(from)?)))?,
-                messages: std::mem::take(from),
+                messages: if kind == 0 { &[] } else { read_short_bytes(from)? },
             }),
             [1] => Errand::Index,
             [kind @ (2 | 9)] => Errand::Read {
