@@ -152,6 +152,7 @@ fn dispatch_all(
 fn ahead_of_write(dispatch: &mut Dispatch<'_>, requests: &[Prepared]) -> Option<&'static Entry> {
     let entry = requests.first()?.entry.filter(|entry| dispatch.may_precede_write(entry))?;
     dispatch.follows_write = false;
+    dispatch.client.session.last_command = entry.name;
     requests.iter().filter_map(|next| next.entry).any(|next| next.command.is_write()).then_some(entry)
 }
 

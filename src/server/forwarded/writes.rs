@@ -27,6 +27,7 @@ use slotcast_shard::log::request::{may_allocate, parse_logged};
 use slotcast_shard::log::selection::Sorted;
 use slotcast_shard::script::job::Job;
 use slotcast_shard::script::renewal::ReadsBetween;
+use slotcast_wire::args::OwnedArgs;
 use slotcast_wire::request::Request;
 use smallvec::SmallVec;
 use tokio::sync::oneshot;
@@ -204,7 +205,8 @@ fn submit(server: &Arc<Server>, shard: &Arc<Shard>, message: &[u8], measures: bo
         // the room on the disk.
         let is_plain = write.scripts.is_empty() && !shard.keyspace.reserved.is_any() && tag.kept.is_none();
         let mut charge = None;
-        let steps = match ReadsBetween::take(&mut write.units) {
+        let reads = ReadsBetween::take(&mut write.units);
+        let steps = match reads {
             None => Err(Refusal::Lasting(UNREADABLE)),
             Some(_)
                 if is_plain
@@ -219,7 +221,7 @@ fn submit(server: &Arc<Server>, shard: &Arc<Shard>, message: &[u8], measures: bo
             }
         };
         let (steps, units) = match steps {
-            Ok((steps, units)) => tagged(tag, write.messages, steps, units),
+            Ok((steps, units)) => tagged(&write, reads, steps, units),
             Err(Refusal::Lasting(error)) if write.may_fail => failed(tag, Some(&as_reply(&write, error))),
             Err(Refusal::Passing(Obstacle::Lock(taken))) => return Taken::Parks(taken),
             Err(Refusal::Passing(Obstacle::Room)) if tells_reasons(shard) => {
@@ -290,11 +292,20 @@ fn has_request(units: &[u8], matches: fn(&[u8]) -> bool) -> bool {
 }
 
 /// Steps and their units behind a tag.
-fn tagged(tag: Tag, messages: &[u8], mut steps: Vec<PieceStep>, units: &[u8]) -> (Vec<PieceStep>, Vec<u8>) {
+fn tagged(
+    &Write { tag, messages, .. }: &Write<'_>,
+    reads: Option<ReadsBetween<'_>>,
+    mut steps: Vec<PieceStep>,
+    units: &[u8],
+) -> (Vec<PieceStep>, Vec<u8>) {
     let (tag, mut all) =
         (Tag { units: steps.len() as u32, ..tag }, Vec::with_capacity(units.len() + messages.len() + 64));
     put_tag_with_messages(&tag, messages, &mut all);
     all.extend_from_slice(units);
+    if reads.is_some_and(ReadsBetween::begin_batch) {
+        // This stands for the sender's reads, so that a script behind them does not run aside: they would execute only at its end.
+        steps.insert(0, PieceStep::Read(OwnedArgs::default()));
+    }
     steps.insert(0, PieceStep::Tagged(tag));
     (steps, all)
 }
@@ -407,7 +418,6 @@ fn job(remote: &mut Remote<'_>, shard: &Shard, script: &Script<'_>) -> Result<Pi
 #[cfg(test)]
 mod tests {
     use slotcast_base::id::GroupId;
-    use slotcast_wire::args::OwnedArgs;
     use slotcast_wire::reply::Proto;
 
     use super::*;

@@ -46,6 +46,10 @@ impl ShardMachine {
         if let Some(proto) = tag.kept {
             self.keep_replies(entry, tag, proto);
         } else if let Some(mut piece) = self.shard.outbound.take(&tag) {
+            if tag.units == 0 {
+                // It is withdrawn or sent back, with the messages in front of its first write.
+                piece.reply.held.clear();
+            }
             piece.reply.note_start();
             let answer = self.piece(piece, entry);
             entry.answers.push(answer);

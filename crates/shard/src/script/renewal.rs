@@ -62,6 +62,11 @@ impl<'a> ReadsBetween<'a> {
         read_bytes(units).ok().map(Self)
     }
 
+    /// Whether a read precedes the first write.
+    pub fn begin_batch(mut self) -> bool {
+        read_u32(&mut self.0) == Ok(0)
+    }
+
     /// How many writes precede the first read of a slot that a script has reserved.
     pub fn first_reserved(mut self, shard: &Shard) -> Option<u32> {
         loop {

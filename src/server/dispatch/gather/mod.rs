@@ -180,7 +180,13 @@ impl<'a, 'd> Gather<'a, 'd> {
         self.pieces.push(Draft::new(shard));
         self.run.may_come_back = true;
         self.place_followers(buf, batch, first);
-        (self.pieces[0].has_writes && self.run.members[0].bytes.start == 0).then(|| self.submit_all())
+        // A script may run aside, for long and without the copies of messages.
+        let is_prompt = matches!(
+            self.pieces[0].steps.iter().find(|step| !matches!(step, PieceStep::Read(_))),
+            Some(PieceStep::Logged)
+        );
+        (is_prompt && self.pieces[0].has_writes && self.run.members[0].bytes.start == 0)
+            .then(|| self.submit_all())
     }
 
     /// The first request, if others may join it.
