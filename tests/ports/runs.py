@@ -33,8 +33,8 @@ def elements_go_back(site: Site) -> list[str]:
         for name, probe in probes.items():
             send(probe, f'RPUSH "{name}" a b c; BLPOP "{name}" 0; BLPOP "{name}" 0; SET "popped at {name}" 1')
             probe.close()
-        # The replies are to be late.
-        time.sleep(0.7)
+        # For longer than a leader takes to tell a sender that its log is slow.
+        time.sleep(1.5)
     leader = site.nodes[0]
     site.settle()
     wait("pops have counted", lambda: leader.call("KEYS", "popped at *"))

@@ -16,8 +16,10 @@ use std::io;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use slotcast_command::blocking::awaited::undo;
 use slotcast_shard::forwarding::outbound::Authors;
 use slotcast_shard::log::piece::outcome_timeout;
+use slotcast_wire::args::OwnedArgs;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::server::Server;
@@ -26,6 +28,7 @@ use crate::server::connection::delay::LONG;
 use crate::server::dispatch::piece::first_request;
 use crate::server::dispatch::step::Obstacle;
 use crate::server::wait::pending::Deferred;
+use crate::server::wait::put_back::put_back_all;
 
 /// A request that waits looks at its socket after so long, and then at least as often. Ordinary ones are answered before.
 const WATCH: Duration = Duration::from_millis(100);
@@ -177,6 +180,10 @@ impl Connection {
             self.closing = true;
             return;
         }
+        if self.delay.was_long {
+            // The client has taken the late replies.
+            self.late_pops.clear();
+        }
         self.server.fence.released(&self.server.context).await;
         self.delay.end();
     }
@@ -192,6 +199,41 @@ impl Connection {
     pub(crate) fn has_given_up_pop(&self, has_blocked: bool) -> bool {
         let is_last = || first_request(&self.input).1 >= self.received();
         self.socket.is_abandoned() && (has_blocked || is_last() || self.age() >= Duration::from_millis(LONG))
+    }
+
+    /// Whether the client of a run's pops has gone or lost the right, so that its connection has to close and put their elements back.
+    ///
+    /// Behind another request, a pop follows the rule for a late reply. Only a reset will show that its element was not wanted.
+    pub(crate) fn forfeits_elements(&mut self, begins_with_pop: bool) -> bool {
+        let has_gone = self.session.client.is_killed() || begins_with_pop && self.has_given_up_pop(false);
+        let context = &self.server.context;
+        let forfeits = self.input.popped().any(|(_, pop, _)| {
+            has_gone || self.session.admit_again(context, first_request(pop).0.as_args()).is_err()
+        });
+        if !forfeits
+            && self.delay.is_long(context.clock.now(), context.view().as_deref(), &self.session)
+            && self.socket.is_abandoned()
+        {
+            self.late_pops = self.undo_pops();
+        }
+        forfeits
+    }
+
+    /// The requests that undo the pops whose replies are kept, each with its database.
+    fn undo_pops(&self) -> Vec<(u32, OwnedArgs)> {
+        self.input
+            .popped()
+            .filter_map(|(database, pop, reply)| {
+                Some((database, undo(first_request(pop).0.as_args(), reply)?))
+            })
+            .collect()
+    }
+
+    /// For a connection that ends: puts back the elements of a run that its client has not got.
+    pub(super) async fn return_elements(&mut self) {
+        let was_reset = !self.late_pops.is_empty() && timeout(RESET, self.until_reset()).await.is_ok();
+        let requests = if was_reset { std::mem::take(&mut self.late_pops) } else { self.undo_pops() };
+        put_back_all(&self.server, requests);
     }
 }
 

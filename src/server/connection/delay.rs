@@ -6,6 +6,7 @@ use std::time::Duration;
 use slotcast_base::time::Millis;
 use slotcast_session::Session;
 use slotcast_session::verdict::Verdict;
+use slotcast_topology::view::View;
 use tokio::time::Instant;
 
 use crate::server::dispatch::step::{Obstacle, Task};
@@ -60,7 +61,7 @@ impl Delay {
     #[inline]
     pub fn holds(&mut self, turn: &Turn<'_>, session: &Session, is_split: bool) -> bool {
         let are_new = turn.view.is_some() && !is_split && !std::mem::take(&mut self.is_repeat);
-        self.was_long = are_new && self.is_long(turn, session);
+        self.was_long = are_new && self.is_long(turn.now, turn.view.as_deref(), session);
         if are_new {
             self.since = Some(turn.now);
             self.has_met_work = false;
@@ -71,10 +72,10 @@ impl Delay {
 
     /// Whether the last reply was late for another reason than work.
     #[inline]
-    fn is_long(&self, turn: &Turn<'_>, session: &Session) -> bool {
-        let Some(since) = self.since.filter(|since| turn.now >= since + LONG) else { return false };
-        let waited = Duration::from_millis(turn.now - since);
+    pub fn is_long(&self, now: Millis, view: Option<&View>, session: &Session) -> bool {
+        let Some(since) = self.since.filter(|since| now >= since + LONG) else { return false };
+        let waited = Duration::from_millis(now - since);
         let is_work = self.has_met_work && session.client.last_overdue.load(Relaxed) <= since;
-        !turn.view.as_ref().is_some_and(|view| is_work && view.have_all_answered_for(waited, Instant::now()))
+        !view.is_some_and(|view| is_work && view.have_all_answered_for(waited, Instant::now()))
     }
 }

@@ -37,6 +37,7 @@ use slotcast_keyspace::parking::QueueHead;
 use slotcast_session::Session;
 use slotcast_session::shared::holdings::Holdings;
 use slotcast_topology::view::View;
+use slotcast_wire::args::OwnedArgs;
 use slotcast_wire::reply::Reply;
 use slotcast_wire::request::RequestParser;
 use tokio::io::ReadBuf;
@@ -118,6 +119,8 @@ pub(crate) struct Connection {
     /// Its client has closed it, or has been told to drop its cache.
     knows_of_close: bool,
     pub(super) delay: Delay,
+    /// What undoes the pops of a run that was answered late, to a client that may have closed; each with its database.
+    late_pops: Vec<(u32, OwnedArgs)>,
     /// Pushes are queued, and are to leave in the next turn.
     pub(super) gathering: bool,
     /// A wait to be taken up again, when the pushes that have interrupted it are sent.
@@ -196,6 +199,7 @@ impl Connection {
             refused: false,
             knows_of_close: false,
             delay: Delay::default(),
+            late_pops: Vec::new(),
             gathering: false,
             interrupted: None,
             confirmed: Confirmed::default(),
@@ -238,7 +242,7 @@ impl Connection {
         {
             self.leave_queue(&mut place).await;
         }
-        self.return_elements();
+        Box::pin(self.return_elements()).await;
         if self.refused {
             self.hear_out().await;
         }

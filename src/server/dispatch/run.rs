@@ -36,6 +36,7 @@ pub struct Run {
     pub is_mixed: bool,
     /// It has scripts, or other jobs for a leader.
     pub has_jobs: bool,
+    pub has_scripts: bool,
     /// A leader that cannot execute its first request at once sends it back, to be dispatched by itself.
     pub may_come_back: bool,
 }

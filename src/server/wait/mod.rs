@@ -16,7 +16,7 @@ mod outcomes;
 mod pause;
 pub(crate) mod pending;
 pub(crate) mod place;
-mod put_back;
+pub(crate) mod put_back;
 mod run;
 mod splitting;
 mod transaction;

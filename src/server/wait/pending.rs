@@ -166,7 +166,7 @@ impl Awaited {
     #[inline]
     pub fn may_be_long_work(&self) -> bool {
         match self {
-            Awaited::Run(run) => run.has_jobs,
+            Awaited::Run(run) => run.has_scripts,
             Awaited::Obstacle(obstacle) => matches!(obstacle, Obstacle::Script | Obstacle::Lock(_)),
             Awaited::Task(Task::Transaction(planned)) => matches!(planned.plan, Plan::Perform(..)),
             Awaited::Task(_) => false,

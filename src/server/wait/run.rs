@@ -4,7 +4,6 @@
 //! outcomes of those behind them [wait there](crate::server::connection::input), as they do behind a request that is put off.
 
 use slotcast_base::id::GroupId;
-use slotcast_command::blocking::awaited::undo;
 use slotcast_session::sampling::pace;
 use slotcast_shard::asker::PieceReply;
 use smallvec::SmallVec;
@@ -20,7 +19,6 @@ use crate::server::dispatch::step::Task;
 use crate::server::wait::confirmed::Confirmed;
 use crate::server::wait::outcomes::{Outcome, in_order};
 use crate::server::wait::pending::{Awaited, Deferred};
-use crate::server::wait::put_back::put_back_all;
 
 impl Connection {
     /// Waits for all answers, and writes the replies as far as there is no gap.
@@ -76,8 +74,10 @@ impl Connection {
             one.weight = weight;
             one.is_ordinary = is_ordinary;
         }
+        let begins_with_pop =
+            executed.first().is_some_and(|first| matches!(first.member.placement, Placement::Pop(..)));
         self.input.keep(executed);
-        if run.has_pops && self.forfeits_elements() {
+        if run.has_pops && self.forfeits_elements(begins_with_pop) {
             return Deferred::Close;
         }
         match unexecuted {
@@ -107,23 +107,6 @@ impl Connection {
                 block.stamp = shard.stamp_of(index, -1);
             }
         }
-    }
-
-    /// Whether the client of the pops that have executed has gone, or has lost the right. Their elements go back as it closes.
-    fn forfeits_elements(&mut self) -> bool {
-        let has_gone = self.session.client.is_killed() || self.has_given_up_pop(false);
-        let context = &self.server.context;
-        self.input.popped().any(|(_, pop, _)| {
-            has_gone || self.session.admit_again(context, first_request(pop).0.as_args()).is_err()
-        })
-    }
-
-    /// Puts back the elements whose replies a connection that closes has not come to.
-    pub(crate) fn return_elements(&self) {
-        let requests = self.input.popped().filter_map(|(database, pop, reply)| {
-            Some((database, undo(first_request(pop).0.as_args(), reply)?))
-        });
-        put_back_all(&self.server, requests.collect());
     }
 
     fn conclude_first(&mut self) -> Deferred {

@@ -223,6 +223,7 @@ impl Gather<'_, '_> {
             self.only_piece = Some(piece);
         }
         self.run.has_pops |= blocks;
+        self.run.has_scripts |= !blocks;
         self.run.has_jobs = true;
         let kind = if job.only_reads() { Kind::Script } else { Kind::Write };
         self.pieces[piece].push(PieceStep::Script(Box::new(job)), kind, entry, self.session);
