@@ -8,7 +8,10 @@ use crate::meter::{MAX_RESULTS, Meter, NO_MEMORY, TOO_MANY_RESULTS, VALUE};
 const MAX_NESTING: usize = 16;
 
 const MISSING: &str = "Missing bytes in input.";
-const BAD: &str = "Bad data format in input.";
+/// The error for what is no MessagePack, or has no Lua value.
+pub const BAD: &str = "Bad data format in input.";
+/// The error for an offset outside the input.
+pub const BEYOND_END: &str = "Start offset greater than input length.";
 
 /// Makes it.
 pub fn library(lua: &Lua, meter: &impl Meter) -> mlua::Result<Table> {
@@ -152,7 +155,7 @@ fn unpack(
     let text = text.as_bytes();
     let fail = |failure: &str| (failure, Value::Nil).into_lua_pair(lua);
     let Some(mut rest) = usize::try_from(from).ok().and_then(|from| text.get(from..)) else {
-        return fail("Start offset greater than input length.");
+        return fail(BEYOND_END);
     };
     let mut values = MultiValue::new();
     while !rest.is_empty() && values.len() < most {
@@ -182,7 +185,51 @@ fn unsigned(from: &mut &[u8], width: usize) -> Result<u64, &'static str> {
 }
 
 /// Values within values; real data is far from it.
-const MAX_DEPTH: usize = 200;
+pub const MAX_DEPTH: usize = 200;
+
+/// A value, or the number of the elements or pairs that follow.
+pub enum Token<'a> {
+    Nil,
+    Boolean(bool),
+    Integer(i64),
+    Number(f64),
+    Text(&'a [u8]),
+    Array(usize),
+    Map(usize),
+}
+
+impl<'a> Token<'a> {
+    /// Takes the next.
+    pub fn read(from: &mut &'a [u8]) -> Result<Self, &'static str> {
+        let kind = take(from, 1)?[0];
+        let text = |from: &mut &'a [u8], width| {
+            let length = unsigned(from, width)?;
+            take(from, length as usize).map(Token::Text)
+        };
+        let integer =
+            |number: u64| i64::try_from(number).map_or(Token::Number(number as f64), Token::Integer);
+        let signed =
+            |number: u64, width: u32| Token::Integer((number << (64 - width)) as i64 >> (64 - width));
+        Ok(match kind {
+            0..0x80 | 0xe0.. => Token::Integer((kind as i8).into()),
+            0x80..0x90 => Token::Map(usize::from(kind & 15)),
+            0x90..0xa0 => Token::Array(usize::from(kind & 15)),
+            0xa0..0xc0 => Token::Text(take(from, usize::from(kind & 31))?),
+            0xc0 => Token::Nil,
+            0xc2 | 0xc3 => Token::Boolean(kind == 0xc3),
+            0xc4 | 0xd9 => text(from, 1)?,
+            0xc5 | 0xda => text(from, 2)?,
+            0xc6 | 0xdb => text(from, 4)?,
+            0xca => Token::Number(f32::from_bits(unsigned(from, 4)? as u32).into()),
+            0xcb => Token::Number(f64::from_bits(unsigned(from, 8)?)),
+            0xcc..=0xcf => integer(unsigned(from, 1 << (kind - 0xcc))?),
+            0xd0..=0xd3 => signed(unsigned(from, 1 << (kind - 0xd0))?, 8 << (kind - 0xd0)),
+            0xdc | 0xdd => Token::Array(unsigned(from, 2 << (kind - 0xdc))? as usize),
+            0xde | 0xdf => Token::Map(unsigned(from, 2 << (kind - 0xde))? as usize),
+            _ => return Err(BAD),
+        })
+    }
+}
 
 fn unpack_value(
     lua: &Lua,
@@ -194,37 +241,17 @@ fn unpack_value(
     if depth > MAX_DEPTH || meter.spend(VALUE).is_err() {
         return Err(BAD);
     }
-    let kind = take(from, 1)?[0];
-    let float = |number: f64| Value::Number(number);
-    let integer = |number: u64| match i64::try_from(number) {
-        Ok(number) => Value::Integer(number),
-        Err(_) => Value::Number(number as f64),
-    };
-    let signed = |number: u64, width: u32| Value::Integer((number << (64 - width)) as i64 >> (64 - width));
-    Ok(match kind {
-        0..0x80 => Value::Integer(kind.into()),
-        0x80..0x90 => unpack_map(lua, from, usize::from(kind & 15), depth, meter)?,
-        0x90..0xa0 => unpack_array(lua, from, usize::from(kind & 15), depth, meter)?,
-        0xa0..0xc0 => unpack_text(lua, from, usize::from(kind & 31), meter)?,
-        0xc0 => Value::Nil,
-        0xc2 | 0xc3 => Value::Boolean(kind == 0xc3),
-        0xc4 | 0xd9 => unsigned(from, 1).and_then(|length| unpack_text(lua, from, length as usize, meter))?,
-        0xc5 | 0xda => unsigned(from, 2).and_then(|length| unpack_text(lua, from, length as usize, meter))?,
-        0xc6 | 0xdb => unsigned(from, 4).and_then(|length| unpack_text(lua, from, length as usize, meter))?,
-        0xca => float(f32::from_bits(unsigned(from, 4)? as u32).into()),
-        0xcb => float(f64::from_bits(unsigned(from, 8)?)),
-        0xcc..=0xcf => integer(unsigned(from, 1 << (kind - 0xcc))?),
-        0xd0..=0xd3 => signed(unsigned(from, 1 << (kind - 0xd0))?, 8 << (kind - 0xd0)),
-        0xdc | 0xdd => {
-            let length = unsigned(from, if kind == 0xdc { 2 } else { 4 })?;
-            unpack_array(lua, from, length as usize, depth, meter)?
+    Ok(match Token::read(from)? {
+        Token::Nil => Value::Nil,
+        Token::Boolean(value) => Value::Boolean(value),
+        Token::Integer(number) => Value::Integer(number),
+        Token::Number(number) => Value::Number(number),
+        Token::Text(text) => {
+            meter.spend_bytes(text.len());
+            Value::String(made(meter, lua.create_string(text))?)
         }
-        0xde | 0xdf => {
-            let length = unsigned(from, if kind == 0xde { 2 } else { 4 })?;
-            unpack_map(lua, from, length as usize, depth, meter)?
-        }
-        0xe0.. => Value::Integer((kind as i8).into()),
-        _ => return Err(BAD),
+        Token::Array(length) => unpack_array(lua, from, length, depth, meter)?,
+        Token::Map(length) => unpack_map(lua, from, length, depth, meter)?,
     })
 }
 
@@ -234,17 +261,6 @@ fn made<T>(meter: &impl Meter, made: mlua::Result<T>) -> Result<T, &'static str>
         meter.lack_memory();
         NO_MEMORY
     })
-}
-
-fn unpack_text(
-    lua: &Lua,
-    from: &mut &[u8],
-    length: usize,
-    meter: &impl Meter,
-) -> Result<Value, &'static str> {
-    let text = take(from, length)?;
-    meter.spend_bytes(length);
-    made(meter, lua.create_string(text)).map(Value::String)
 }
 
 fn unpack_array(

@@ -258,6 +258,31 @@ mod tests {
     }
 
     #[test]
+    fn messagepack_is_unpacked_whole_or_in_steps() {
+        for (call, values) in [
+            (
+                "unpack(cmsgpack.pack(nil, true, -1, -200, 2^40, 0.5, 'x'))",
+                "nil true -1 -200 1099511627776 0.5 x",
+            ),
+            (r"unpack('\222\0\1\161k\220\0\2\192\7').k[2]", "7"),
+            (r"unpack_one('\1\2')", "1 1"),
+            (r"unpack_limit('\1\2\3', 5, 1)", "-1 2 3"),
+            (r"unpack_limit('\1\2\3', 0, 1)", "1"),
+        ] {
+            assert_eq!(shown(&format!("cmsgpack.{call}")), values, "{call}");
+        }
+        for (call, error) in [
+            (r"unpack('\221\255\255\255\255\1')", "Missing bytes"),
+            (r"unpack('\129\192\1')", "Bad data"),
+            (r"unpack('\129\202\127\192\0\0\1')", "Bad data"),
+            ("unpack_one('a', 2)", "Start offset"),
+            ("unpack_limit('a')", "bad argument #2"),
+        ] {
+            assert!(run(&format!("cmsgpack.{call}")).contains(error), "{call}");
+        }
+    }
+
+    #[test]
     fn nothing_reaches_the_machine_or_the_next_script() {
         for name in [
             "io", "require", "dofile", "loadfile", "debug", "package", "getfenv", "setfenv", "newproxy",

@@ -1,4 +1,4 @@
-//! Gives scripts `cmsgpack` and `struct`, which are written with mlua and answer with a failure first.
+//! Gives scripts `cmsgpack.pack` and `struct`, which are written with mlua and answer with a failure first.
 
 use std::ffi::{CStr, c_int};
 
@@ -9,13 +9,10 @@ use crate::engine::stack::{State, check_text, complain, push, spend, survive, te
 use crate::meter::NO_MEMORY;
 use crate::{messagepack, packing};
 
-/// Library, function, and its first arguments: `s` a string, `i` an integer, `o` one that may be missing. They are checked
+/// Library, function, and its first arguments: `s` a string, `o` an integer that may be missing. They are checked
 /// here, as mlua would raise an error of its own kind.
-const FUNCTIONS: [(&CStr, &CStr, &[u8]); 7] = [
+const FUNCTIONS: [(&CStr, &CStr, &[u8]); 4] = [
     (c"cmsgpack", c"pack", b""),
-    (c"cmsgpack", c"unpack", b"s"),
-    (c"cmsgpack", c"unpack_one", b"so"),
-    (c"cmsgpack", c"unpack_limit", b"sio"),
     (c"struct", c"pack", b"s"),
     (c"struct", c"unpack", b"sso"),
     (c"struct", c"size", b"s"),

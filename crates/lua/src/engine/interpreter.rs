@@ -15,7 +15,7 @@ use crate::engine::replies::{Writer, one_line};
 use crate::engine::running::{End, Failure, Running, STEP, running};
 use crate::engine::stack::{State, compile, fail, field, push, spend, text_at};
 use crate::engine::valkey::{self, Dialect};
-use crate::engine::{base, bridge, json, numbers, redis, strings};
+use crate::engine::{base, bridge, json, numbers, redis, strings, unpacking};
 use crate::flags;
 use crate::meter::{MAX_MEMORY, NO_MEMORY};
 use crate::program::{Function, Program};
@@ -412,7 +412,9 @@ fn address(sha: &Sha) -> usize {
 unsafe fn furnish(state: State) -> Fixtures {
     // SAFETY: see the module.
     unsafe {
-        for open in [base::open, strings::open, numbers::open, redis::open, json::open, bridge::open] {
+        for open in
+            [base::open, strings::open, numbers::open, redis::open, json::open, bridge::open, unpacking::open]
+        {
             open(state);
         }
         if compile(state, include_bytes!("sandbox.lua"), SANDBOX) != ffi::LUA_OK {

@@ -27,4 +27,5 @@ mod replies;
 pub mod running;
 mod stack;
 mod strings;
+mod unpacking;
 pub mod valkey;
