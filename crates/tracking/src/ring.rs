@@ -353,6 +353,8 @@ impl State {
     fn push(&mut self, index: u64, touched: Touched<'_>) {
         if self.open.len() + touched.most_bytes() > SEGMENT_BYTES {
             self.close();
+            // The next one will probably fill up too.
+            self.open.reserve(SEGMENT_BYTES.max(touched.most_bytes()));
         }
         if self.open.is_empty() {
             self.opened = self.now;

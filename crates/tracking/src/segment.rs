@@ -113,9 +113,15 @@ impl Segment {
         self.last = self.last.max(index);
     }
 
-    /// Gives back the room for further records, which is up to as much again.
+    /// Makes room for so many bytes of records.
+    pub fn reserve(&mut self, bytes: usize) {
+        self.bytes.reserve_exact(bytes);
+    }
+
+    /// Gives back the room for further records, unless it is next to none.
     pub fn closed(self) -> Self {
-        Self { bytes: self.bytes.as_slice().to_vec(), ..self }
+        let is_full = self.bytes.capacity() - self.len() <= self.len() / 64;
+        if is_full { self } else { Self { bytes: self.bytes.as_slice().to_vec(), ..self } }
     }
 
     /// What comes after `mark`, alone.

@@ -65,7 +65,8 @@ impl Connection {
         }
         let is_split = matches!(pending.awaited, Awaited::Task(Task::Afar(Afar::Split(_))));
         let may_stop = conduct.may_be_dropped && !self.input.has_replies() && !self.recorded.is_split;
-        let (unblocked, draining) = (self.unblocked(), may_stop.then(|| self.draining()));
+        let unblocked = (conduct.is_blocked && conduct.may_be_dropped).then(|| self.unblocked());
+        let draining = may_stop.then(|| self.draining());
         let begun = conduct.is_work.then(Instant::now);
         // The parts of a split request end by themselves, and then give the connection its input back. Pops have to be put back.
         let ends_by_itself = is_split || matches!(&pending.awaited, Awaited::Run(run) if run.has_pops);
@@ -75,7 +76,7 @@ impl Connection {
             deferred = self.wait_for(&mut pending) => deferred,
             () = client.until_killed(), if !conduct.is_finished_first => Deferred::Close,
             Some(()) = OptionFuture::from(withdrawn) => Deferred::Close,
-            how = unblocked, if conduct.is_blocked && conduct.may_be_dropped => self.unblock(how),
+            Some(how) = OptionFuture::from(unblocked) => self.unblock(how),
             Some(()) = OptionFuture::from(draining) => Deferred::Again,
             () = pushes => Deferred::Later,
         };

@@ -25,6 +25,7 @@ use slotcast_wire::args::Args;
 use slotcast_wire::invalidation::LOG_PREFIX;
 use slotcast_wire::number::parse_i64;
 use slotcast_wire::reply::{Proto, Reply};
+use smallvec::SmallVec;
 
 use crate::argument::{integer, is_word};
 use crate::error::{CommandError, Outcome};
@@ -151,7 +152,11 @@ pub fn interval(first: &[u8], last: &[u8]) -> Result<(StreamId, StreamId), Comma
 
 /// Writes an id.
 pub fn write_id(id: StreamId, reply: &mut Reply<'_>) {
-    reply.bulk(id.to_string().as_bytes());
+    // Two numbers of up to 20 digits, and a dash.
+    let mut text = SmallVec::<[u8; 64]>::from_slice(itoa::Buffer::new().format(id.ms).as_bytes());
+    text.push(b'-');
+    text.extend_from_slice(itoa::Buffer::new().format(id.seq).as_bytes());
+    reply.bulk(&text);
 }
 
 /// Writes an entry: its id, its fields.

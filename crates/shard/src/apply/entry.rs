@@ -38,6 +38,8 @@ pub(crate) struct Entry<'a> {
     pub messages: Vec<&'a [u8]>,
     /// Behind a tag: the batch's messages, if this replica delivers them.
     pub delivery: Option<Box<Delivery<'a>>>,
+    /// Takes the replies to a script's writes, which nobody reads.
+    pub unread: Vec<u8>,
     /// Whom to answer when all of it is applied, and what.
     pub answers: Vec<(ReturnAddress, PieceReply)>,
     /// What in it this version does not understand; nothing behind that is executed.
@@ -66,6 +68,7 @@ impl<'a> Entry<'a> {
             lacks_replies: false,
             messages: Vec::new(),
             delivery: None,
+            unread: Vec::new(),
             answers: Vec::new(),
             unknown,
             stopwatch: Stopwatch::default(),

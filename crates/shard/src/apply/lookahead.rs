@@ -5,7 +5,7 @@
 
 use std::collections::VecDeque;
 
-use slotcast_base::codec::Malformed;
+use slotcast_base::codec::{Malformed, read_bytes};
 use slotcast_command::needs::{likely_key, needs};
 use slotcast_command::spec::Command;
 use slotcast_keyspace::locked::Needs;
@@ -28,7 +28,7 @@ pub struct Parsed<'a> {
     pub permit: &'a [u8],
     /// Its database.
     pub selection: Selection,
-    /// A request's row and the slots it needs; none: a newer version wrote it, or it is another kind of unit.
+    /// Its first request's row and the slots that needs; none: a newer version wrote it, or the unit has no request.
     pub resolved: Option<(&'static Command, Option<Needs>)>,
     /// How many entries come after its own.
     later: usize,
@@ -92,6 +92,7 @@ impl<'a> Lookahead<'a> {
     fn look(&mut self, keyspace: &Keyspace) {
         self.taken = 0;
         self.parsed.reserve(AHEAD);
+        let mut places = SmallVec::<[_; AHEAD]>::new();
         while self.parsed.len() < AHEAD {
             let Some((_, (permit, selection), unit)) = self.units.next_whole() else {
                 let Some(units) = self.later.next() else { break };
@@ -102,35 +103,34 @@ impl<'a> Lookahead<'a> {
             if self.requests.len() == at {
                 self.requests.push(Request::default());
             }
-            let resolved = match (&unit, self.requests.get_mut(at)) {
-                (Ok(Unit::Request(encoded)), Some(request)) => parse_logged(encoded, request)
-                    .map(|command| (command, needs(command, request.args(encoded)).ok().map(Needs::closed))),
-                _ => None,
-            };
-            if let Some((_, Some(Needs::Slot(slot)))) = resolved {
-                keyspace.prefetch_slot(slot);
+            let request = &mut self.requests[at];
+            let mut resolved = None;
+            if let Some(encoded) = unit.as_ref().ok().and_then(first_request)
+                && let Some(command) = parse_logged(encoded, request)
+            {
+                let args = request.args(encoded);
+                let needs = needs(command, args).ok().map(Needs::closed);
+                if let (Some(Needs::Slot(slot)), Some(position)) = (&needs, likely_key(command)) {
+                    keyspace.prefetch_slot(*slot);
+                    places.push((keyspace, *slot, keyspace.hash(args.at(position))));
+                }
+                resolved = Some((command, needs));
             }
             self.parsed.push_back(Parsed { unit, permit, selection, resolved, later: self.later.len() });
         }
-        if self.parsed.len() > 1 {
-            self.fetch(keyspace);
+        if places.len() > 1 {
+            prefetch_keys(&places);
         }
     }
+}
 
-    /// Starts fetching what the requests will touch: the places in the tables for all, then the records for all.
-    fn fetch(&self, keyspace: &Keyspace) {
-        let mut places = SmallVec::<[_; AHEAD]>::new();
-        for (parsed, request) in self.parsed.iter().zip(&self.requests) {
-            if let Parsed {
-                unit: Ok(Unit::Request(encoded)),
-                resolved: Some((command, Some(Needs::Slot(slot)))),
-                ..
-            } = parsed
-                && let Some(position) = likely_key(command)
-            {
-                places.push((keyspace, *slot, keyspace.hash(request.args(encoded).at(position))));
-            }
-        }
-        prefetch_keys(&places);
+/// The later requests of a transaction or a script are mostly about the same key, or about keys that many use.
+fn first_request<'a>(unit: &Unit<'a>) -> Option<&'a [u8]> {
+    let is_no_marker = |first: &&[u8]| first.starts_with(b"*");
+    match unit {
+        Unit::Request(encoded) => Some(encoded),
+        Unit::Transaction { requests, .. } => requests.first().copied().filter(is_no_marker),
+        Unit::Effects(effects) => read_bytes(&mut &effects.requests[..]).ok().filter(is_no_marker),
+        _ => None,
     }
 }

@@ -148,12 +148,15 @@ impl ShardMachine {
                 let occasion = Occasion { now: effects.now, seed: effects.seed, ..occasion };
                 // They are one request to their client, and get one lap.
                 let stopwatch = std::mem::take(&mut entry.stopwatch);
+                let mut unread = std::mem::take(&mut entry.unread);
+                unread.clear();
                 self.transaction(
                     entry,
                     (&[], &requests),
                     (selection, occasion),
-                    &mut Reply::new(&mut Vec::new(), Proto::Resp2),
+                    &mut Reply::new(&mut unread, Proto::Resp2),
                 );
+                entry.unread = unread;
                 entry.stopwatch = stopwatch;
             }
             Unit::Tag(tag, messages) if entry.left.is_none() => self.tagged(entry, *tag, messages),

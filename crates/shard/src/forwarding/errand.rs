@@ -17,6 +17,9 @@ use crate::forwarding::queue_update::QueueUpdate;
 use crate::forwarding::tag::Tag;
 use crate::script::job::{Databases, Job};
 
+/// Bytes around an errand, or a request of a script, as a rule at most.
+const FRAMING: usize = 64;
+
 /// Where a write's tag stands in its bytes. It gets its number last.
 pub const TAG: std::ops::Range<usize> = 9..9 + Tag::LENGTH;
 
@@ -153,8 +156,13 @@ impl<'a> Script<'a> {
 impl<'a> Errand<'a> {
     /// As a message of its own. Several of them, one after the other, are one too.
     pub fn bytes(&self, shard: GroupId) -> Vec<u8> {
-        let mut out =
-            Vec::with_capacity(if let Errand::Write(write) = self { write.units.len() + 64 } else { 32 });
+        let mut length = FRAMING;
+        if let Errand::Write(Write { units, messages, scripts, .. }) = self {
+            let requests = scripts.iter().flat_map(|(_, script)| &script.requests);
+            length +=
+                units.len() + messages.len() + requests.map(|request| request.len() + FRAMING).sum::<usize>();
+        }
+        let mut out = Vec::with_capacity(length);
         [0, shard.0].into_iter().for_each(|part| put_u32(&mut out, part));
         self.put(&mut out);
         let length = (out.len() - 4) as u32;

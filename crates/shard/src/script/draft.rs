@@ -11,16 +11,17 @@ use slotcast_command::execute::{execute, execute_across};
 use slotcast_command::keys::sort::{read_for_by, read_for_get};
 use slotcast_command::script::run::Look;
 use slotcast_command::spec::{Find, Run};
-use slotcast_keyspace::Keyspace;
 use slotcast_keyspace::effect::Nobody;
 use slotcast_keyspace::locked::{Execution, Locked, Lookups, Needs};
 use slotcast_keyspace::memory::slot::KeyVersion;
 use slotcast_keyspace::overlay::{Fingerprint, Overlay, Spare};
 use slotcast_keyspace::territory::Cover;
+use slotcast_keyspace::{FETCHED_AT_ONCE, Keyspace, prefetch_keys};
 use slotcast_lua::libraries::Libraries;
 use slotcast_lua::sources::{Origin, Sha, sha_of};
 use slotcast_wire::reply::Reply;
 use slotcast_wire::slot::{SLOTS, slot_of};
+use smallvec::SmallVec;
 
 use crate::Shard;
 use crate::asker::{Asker, Occasion};
@@ -142,6 +143,19 @@ impl Draft {
         let mut locked = Locked::new(keyspace, needs, self.head.time.millis(), seed, &Nobody);
         locked.rules = self.head.rules;
         locked
+    }
+
+    /// Starts fetching what the first few dozen of these keys will touch, here and beneath.
+    pub fn prefetch<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) {
+        let beneath = &**self.beneath();
+        let mut places = SmallVec::<[_; FETCHED_AT_ONCE]>::new();
+        for key in keys.take(FETCHED_AT_ONCE) {
+            let slot = slot_of(key);
+            beneath.prefetch_slot(slot);
+            self.overlay().keyspace().prefetch_slot(slot);
+            places.push((beneath, slot, beneath.hash(key)));
+        }
+        prefetch_keys(&places);
     }
 
     /// Where a key of a slot is as the script would see it.

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use slotcast_command::blocking::awaited::Awaited;
+use slotcast_command::needs::likely_key;
 use slotcast_command::script::caller::Caller;
 use slotcast_command::script::run::{Halt, Memory, Progress, Setting, Stage, perform};
 use slotcast_command::script::tally::Tally;
@@ -20,6 +21,9 @@ use slotcast_wire::reply::Reply;
 use smallvec::SmallVec;
 
 use crate::forwarding::outcome::{NEXT_REQUEST, TALLY, Told};
+
+/// Bytes that the tally of most scripts fits in.
+const USUAL_TALLY: usize = 128;
 
 /// See the module's documentation.
 #[derive(Clone)]
@@ -59,6 +63,13 @@ impl Job {
     pub fn awaited(&self) -> Option<Awaited> {
         let (command, args) = self.requests.first().filter(|_| self.watched.is_none())?;
         Awaited::by(command, args.as_args()).ok()?
+    }
+
+    /// A key of the first database that it will probably come to: good enough for fetching memory ahead.
+    pub fn likely_key(&self) -> Option<&[u8]> {
+        let (command, args) =
+            self.requests.first().filter(|_| self.own_databases().all(|database| database == 0))?;
+        args.as_args().get(likely_key(command)?)
     }
 
     /// Its watched keys with their databases.
@@ -183,6 +194,7 @@ impl Answer {
     pub fn sent_tally(&self) -> Vec<u8> {
         let mut bytes = Vec::new();
         if !self.tally.is_empty() {
+            bytes.reserve(USUAL_TALLY);
             bytes.push(TALLY);
             self.tally.put(&mut bytes);
         }

@@ -50,6 +50,9 @@ use crate::unit::{Resolved, seed_of};
 
 /// An overlay that has not been used for so long is freed, with the large values that it keeps.
 const SPARE_FOR: Millis = 1_000;
+/// Bytes that most scripts take in an entry, and for their replies. Buffers that begin so large need not grow step by step.
+const USUAL_UNITS: usize = 2048;
+const USUAL_REPLY: usize = 128;
 
 impl Shard {
     /// Attaches the way through the log.
@@ -192,18 +195,17 @@ impl Rehearsal {
         let slots = scripts()
             .all(|job| job.databases.is_none())
             .then(|| scripts().filter_map(|job| job.slot).collect());
-        let (patience, (tags, units)) =
-            (patience(shard.stamp.clock.clock(), ALLOWANCE / 2), Default::default());
+        draft.prefetch(scripts().filter_map(Job::likely_key));
         Self {
             draft,
             head,
             slots,
-            tags,
-            units,
+            tags: HashSet::default(),
+            units: Vec::with_capacity((scripts().count() * USUAL_UNITS).min(ENTRY_BYTES)),
             last_piece: 0,
             count: 1,
             writes: WriteSet::default(),
-            patience,
+            patience: patience(shard.stamp.clock.clock(), ALLOWANCE / 2),
             is_open: true,
             is_true: true,
         }
@@ -431,6 +433,7 @@ impl Rehearsal {
         let mut answer = Answer::default();
         if self.draft.is_unchanged(job.watches()) {
             self.draft.select(Selection::default());
+            answer.bytes.reserve(USUAL_REPLY);
             let (stamp, caller) = (&self.draft.shard.stamp, &*job.caller);
             let (patience, seed) = (&patience(stamp.clock.clock(), ALLOWANCE), stamp.seed());
             let setting = Setting {
