@@ -162,7 +162,7 @@ impl Node {
                     ClusterTask::start(event_loop.reactor(), &config, &hosted, certificates.clone()).await?;
                 leftovers::name(&config, &[]);
                 rooms.notifications.follow(cluster.view.clone());
-                relay::start(traffic, rooms.publisher.clone(), &cluster, rooms.metrics.clone())?;
+                relay::start(traffic, rooms.publisher.clone(), &cluster, rooms.metrics.clone());
                 Some(cluster)
             }
             None => {

@@ -3,8 +3,8 @@
 //! Each peer gets a numbered [stream](sending), which is sent again after a broken connection and delivered once and in order. If
 //! messages have to be dropped all the same, the peer is told and closes the subscribers that have missed them.
 //!
-//! Messages have a lane and a thread of their own, so that neither a heartbeat nor the log ever waits behind them: one message may
-//! be long, or have thousands of subscribers.
+//! Messages have a lane of their own, so that neither a heartbeat nor the log ever waits behind them. One may be long, or have thousands
+//! of subscribers, so their tasks are of classes that may be slow.
 
 mod header;
 mod receiving;
@@ -16,15 +16,15 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use futures::FutureExt;
-use futures::future::join;
 use futures::stream::{FuturesUnordered, StreamExt};
 use slotcast_base::id::NodeId;
 use slotcast_base::metrics::Metrics;
 use slotcast_base::version;
+use slotcast_event_loop::class::Class;
+use slotcast_event_loop::spawn;
 use slotcast_net::bus::Bus;
 use slotcast_net::bus::call::{Lane, Peer};
 use slotcast_topology::view::View;
-use tokio::runtime::Builder;
 use tokio::time::Instant;
 
 use crate::node::cluster_task::ClusterTask;
@@ -37,26 +37,17 @@ use crate::server::push::publisher::{Messages, Outgoing, Publisher, To, Traffic}
 /// Bytes that are put together in one call.
 const AT_ONCE: usize = 256 << 10;
 
-/// Starts the thread that carries and delivers messages. It ends with the process.
+/// Starts the tasks that carry and deliver messages. They end with the process.
 pub fn start(
     Traffic { outgoing, incoming, inlet }: Traffic,
     publisher: Arc<Publisher>,
     cluster: &ClusterTask,
     metrics: Arc<Metrics>,
-) -> Result<(), String> {
-    let (bus, view) = (cluster.bus.clone(), cluster.view.clone());
-    let failed = |error| format!("cannot start a thread: {error}");
-    receiving::accept(&bus, view.clone(), inlet, metrics.clone());
-    let runtime = Builder::new_current_thread().enable_time().build().map_err(failed)?;
-    let work = join(
-        carry(outgoing, bus, view, metrics, publisher.lagging.clone()),
-        receiving::deliver(incoming, publisher),
-    );
-    std::thread::Builder::new()
-        .name("messages".into())
-        .spawn(move || runtime.block_on(work))
-        .map(drop)
-        .map_err(failed)
+) {
+    let ClusterTask { bus, view, .. } = cluster;
+    receiving::accept(bus, view.clone(), inlet, metrics.clone());
+    spawn(Class::Batch, carry(outgoing, bus.clone(), view.clone(), metrics, publisher.lagging.clone()));
+    spawn(Class::Apply, receiving::deliver(incoming, publisher));
 }
 
 /// Takes messages to the other nodes, for ever.

@@ -20,7 +20,7 @@ use crate::node::relay::header::{DELIVERED, Header, STREAM_SERVICE, UNNUMBERED_S
 use crate::server::push::backlog::{Receiver, Sender};
 use crate::server::push::publisher::{Incoming, Publisher};
 
-/// Bytes that are delivered before others have their turn.
+/// Bytes that are delivered before the subscribers' connections have their turn.
 const AT_ONCE: usize = 256 << 10;
 
 /// How far a sender's stream has come.
@@ -98,11 +98,14 @@ fn take(
 
 /// Delivers messages here, for ever.
 pub async fn deliver(mut incoming: Receiver<Incoming>, publisher: Arc<Publisher>) {
+    let mut unsent = 0;
     while let Some(batches) = incoming.next(AT_ONCE).await {
         if incoming.take_loss() {
             publisher.close_keyspace_subscribers("this node has had no room for keyspace notifications");
         }
         for Incoming { messages, published, answer } in batches {
+            // Notifications of this node do not count: apply would not wait for them, as other nodes do.
+            unsent += messages.len();
             publisher.deliver_handed_over();
             if messages.is_empty() && answer.is_some() {
                 publisher.close_subscribers(published, "messages of another node have not arrived");
@@ -115,7 +118,10 @@ pub async fn deliver(mut incoming: Receiver<Incoming>, publisher: Arc<Publisher>
             // The connection that it came by may have broken.
             let _ = answer.map(|answer| answer.send(counts));
         }
-        tokio::task::yield_now().await;
+        if unsent >= AT_ONCE {
+            unsent = 0;
+            tokio::task::yield_now().await;
+        }
     }
 }
 

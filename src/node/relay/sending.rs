@@ -12,7 +12,8 @@ use futures::stream::{FuturesOrdered, StreamExt};
 use slotcast_base::codec::read_short;
 use slotcast_base::id::NodeId;
 use slotcast_base::metrics::Metrics;
-use slotcast_event_loop::spawn_boxed;
+use slotcast_event_loop::class::Class;
+use slotcast_event_loop::spawn;
 use slotcast_net::bus::Bus;
 use slotcast_net::bus::call::{Answered, Lane, Peer, PendingAnswer};
 use tokio::sync::mpsc;
@@ -84,7 +85,7 @@ pub struct Stream {
 }
 
 impl Stream {
-    /// Starts a stream on the calling runtime. It ends when what this returns is dropped.
+    /// Starts a stream. It ends when what this returns is dropped.
     pub fn open(bus: Bus, metrics: Arc<Metrics>, node: NodeId, lagging: Arc<Lagging>) -> mpsc::Sender<Batch> {
         let (sender, batches) = mpsc::channel(HANDOVER);
         let (waiting, bytes, floor, calls, sent, failing) = Default::default();
@@ -102,7 +103,7 @@ impl Stream {
             lags_until: None,
             lagging,
         };
-        spawn_boxed(stream.run(batches));
+        spawn(Class::Apply, stream.run(batches));
         sender
     }
 

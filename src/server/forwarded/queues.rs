@@ -8,7 +8,7 @@ use bytes::Bytes;
 use slotcast_command::blocking::awaited::{Awaited, with_last_ids};
 use slotcast_command::needs::needs;
 use slotcast_event_loop::class::Class;
-use slotcast_event_loop::spawn;
+use slotcast_event_loop::{in_class, spawn};
 use slotcast_shard::Shard;
 use slotcast_shard::blocking::remote::{Mirror, RemoteSession};
 use slotcast_shard::blocking::waiters::Waiter;
@@ -66,11 +66,11 @@ pub async fn answer(
     } else {
         let (shard, session, message) = (shard.clone(), session.clone(), message.clone());
         let updating = timeout(patience(0), session.updating.clone().lock_owned()).await.ok()?;
-        let work = move || {
+        let work = async move {
             let _updating = updating;
             execute(&shard, &session, &message)
         };
-        news = server.workers.call(work).await??;
+        news = in_class(Class::Apply, work).await?;
     }
     (news.earlier, news.turns) = session.turns.after(update.heard);
     Some(Outcome::of(0, &news.bytes()).bytes())

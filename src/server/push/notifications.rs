@@ -10,7 +10,7 @@
 //!
 //! What scripts in entries of rules before 5 publish goes the same way.
 //!
-//! Called under the slots' locks, so it only writes the messages down; in a cluster another thread delivers them.
+//! Called under the slots' locks, so it only writes the messages down; in a cluster another task delivers them.
 
 use std::sync::Arc;
 use std::sync::OnceLock;

@@ -116,7 +116,7 @@ fn encoded(message: Message<'_>, id: Option<MessageId>) -> Messages {
     bytes.into()
 }
 
-/// What a thread that must not be held up hands over, and what goes to other nodes.
+/// What a task that must not be held up hands over, and what goes to other nodes.
 struct Queues {
     here: Sender<Incoming>,
     elsewhere: Sender<Outgoing>,
@@ -286,7 +286,7 @@ impl Publisher {
         }
     }
 
-    /// Delivers messages here for a thread that must not be held up by many subscribers: in a cluster another thread
+    /// Delivers messages here for a task that must not be held up by many subscribers: in a cluster another task
     /// does it. In order with others handed over so.
     pub fn hand_over(&self, batch: Messages) {
         let Some(queues) = &self.queues else {
