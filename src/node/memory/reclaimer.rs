@@ -183,7 +183,9 @@ impl Reclaimer {
         let key_bytes =
             keyspaces.fold(Usage::default(), |sum, keyspace| sum + keyspace.usage()).bytes_per_key();
         let expiring = self.led.values_mut().filter(|_| expires).map(Led::find_expired).sum();
-        let removing = self.remove(policy.map(|policy| (policy, &full[..])), (expiring, key_bytes), &live);
+        let due =
+            Vec::from_iter(full.iter().copied().filter(|fill| !self.survey.outruns_reports(*fill, replicas)));
+        let removing = self.remove(policy.map(|policy| (policy, &due[..])), (expiring, key_bytes), &live);
         if expires {
             self.pace(&live, now);
         }

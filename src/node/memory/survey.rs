@@ -27,6 +27,8 @@ const SELDOM: Duration = Duration::from_millis(500);
 /// ... and the node's keys grow or shrink by less than this part. Otherwise a leader that fills the cache between two surveys would
 /// know of no colder keys than its own.
 const STEADY_PART: u64 = 16;
+/// Between two surveys, replicas shrink by about this part of a node for which other leaders evict unseen.
+const UNREPORTED_PART: u64 = 64;
 /// A silent node is taken to have been at most so full.
 const SILENT_FILL: f64 = 0.98;
 /// Groups in the coldness that is reported of a shard. With more, neighbours are merged.
@@ -115,6 +117,13 @@ impl Survey {
         let reserved = fill.peer.is_none().then_some(self.reserved);
         let demand = known.chain(reported).chain(reserved).max().unwrap_or(0);
         Fill { used: fill.used.saturating_add(demand), ..fill }
+    }
+
+    /// Whether evicting for a node has to wait for the next survey. Only its reports show what the leaders of shards that are not here
+    /// have evicted, and meanwhile each leader would make up for the whole excess.
+    pub fn outruns_reports(&self, fill: Fill<'_>, replicas: Replicas<'_>) -> bool {
+        fill.peer.is_some_and(|peer| peer.shards.keys().any(|id| replicas.sizes(*id).is_none()))
+            && self.used.saturating_sub(used(replicas)) > fill.used / UNREPORTED_PART
     }
 
     /// The next is due at once.
@@ -275,4 +284,29 @@ fn peer(
     }
     let demand = heard.report.demand.filter(|_| heard.is_recent(now));
     Peer { report: Report { shards, demand, ..heard.report }, pressure: heard.pressure.clone() }
+}
+
+#[cfg(test)]
+mod tests {
+    use slotcast_base::time::Clock;
+    use slotcast_keyspace::effect::Nobody;
+    use slotcast_shard::Shard;
+
+    use super::*;
+
+    #[test]
+    fn a_leader_evicts_only_a_little_between_surveys_for_a_node_with_other_shards() {
+        let budget = Budget::default();
+        let shard = Shard::new(GroupId(1), Arc::new(Nobody), Clock::System, 1);
+        shard.history.begin(1);
+        let shards = [(shard.id, Arc::new(shard))].into_iter().collect();
+        let replicas = Replicas { shards: &shards, view: None, budget: &budget };
+        for (held, evicted, waits) in [(&[1, 2][..], 10, false), (&[1, 2], 100, true), (&[1], 100, false)] {
+            let survey = Survey { used: used(replicas) + evicted, ..Survey::new(None, &budget) };
+            let shards = held.iter().map(|id| (GroupId(*id), Replica::default())).collect();
+            let report = Report { shards, ..Report::default() };
+            let fill = Fill { limit: 500, used: 1000, peer: Some(&report), pressure: &budget.pressure };
+            assert_eq!(survey.outruns_reports(fill, replicas), waits, "{held:?} {evicted}");
+        }
+    }
 }
