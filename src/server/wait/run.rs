@@ -74,8 +74,9 @@ impl Connection {
             one.weight = weight;
             one.is_ordinary = is_ordinary;
         }
-        let begins_with_pop =
-            executed.first().is_some_and(|first| matches!(first.member.placement, Placement::Pop(..)));
+        let begins_with_pop = executed.first().is_some_and(|first| {
+            first.member.bytes.start == 0 && matches!(first.member.placement, Placement::Pop(..))
+        });
         self.input.keep(executed);
         if run.has_pops && self.forfeits_elements(begins_with_pop) {
             return Deferred::Close;
