@@ -126,11 +126,12 @@ class Process:
 class Server(Process):
     """One server. With a `password` it requires that, and `call` sends it; `url` never has it."""
 
-    def __init__(self, kind: str, flags: Sequence[object], port: int | None = None, password: str | None = None) -> None:
+    def __init__(self, kind: str, flags: Sequence[object], port: int | None = None, password: str | None = None,
+                 env: dict[str, str] | None = None) -> None:
         self.port, self.password = port or new_port(), password
         self.url = f"redis://{HOST}:{self.port}"
         secret = ["--requirepass", password] if password else []
-        super().__init__(f"{kind}-{self.port}", [binary(kind), *flags, "--port", self.port, "--bind", HOST, "--dir", ".", *secret])
+        super().__init__(f"{kind}-{self.port}", [binary(kind), *flags, "--port", self.port, "--bind", HOST, "--dir", ".", *secret], env)
 
     def launch(self) -> None:
         super().launch()

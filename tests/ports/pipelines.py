@@ -15,7 +15,7 @@ from contextlib import ExitStack, closing, suppress
 from functools import partial
 from typing import NamedTuple
 
-from harness import wait
+from harness import fields, wait
 from mixes import CHANNEL, FED, SHARD_CHANNEL, USER, Mix, Request
 from probe import CLOSED, Frame, Probe, ask, error_class, parse
 from resp import encode
@@ -250,6 +250,15 @@ def check(layout: str, way: str, seeds: range, fault: Fault | None, site: Site) 
     return []
 
 
+def check_in_upgrade(shards: int, seeds: range, site: Site) -> list[str]:
+    """Version 7 knows no mixed batches."""
+    site.redis.call("CONFIG", "SET", "hz", 500)
+    with closing(Cluster(shards, first_version=7)) as cluster:
+        assert fields(cluster.nodes[1].call("CLUSTER", "INFO"))["cluster_version"] == "7"
+        runs = itertools.product((AT_FOLLOWER, WITHOUT_REPLICA), seeds)
+        return [f"{way}, seed {seed}: {failure}" for way, seed in runs for failure in compare(site, cluster, way, seed, None)]
+
+
 FAULTS = {"leader's death": kill, "CLUSTER FAILOVER": hand_over}
 GATE_FAULTS = {(ONE_SHARD, AT_FOLLOWER, "leader's death"), (THREE_SHARDS, AT_FOLLOWER, "CLUSTER FAILOVER")}
 
@@ -260,6 +269,8 @@ def cases(is_long: bool, seed: int, count: int | None) -> dict[str, Callable[[Si
     for layout, way in itertools.product(LAYOUTS, CLUSTER_WRITERS):
         found[f"pipelines: {layout}, {way}, no fault"] = partial(check, layout, way, seeds, None)
     seeds = seeds[: count or (2 if is_long else 1)]
+    for layout, shards in zip(LAYOUTS, (1, 3) if is_long else (1,)):
+        found[f"pipelines: {layout}, in an upgrade"] = partial(check_in_upgrade, shards, seeds)
     for name, layout, way in itertools.product(FAULTS, LAYOUTS, (AT_FOLLOWER, WITHOUT_REPLICA)):
         if is_long or (layout, way, name) in GATE_FAULTS:
             found[f"pipelines: {layout}, {way}, {name}"] = partial(check, layout, way, seeds, FAULTS[name])

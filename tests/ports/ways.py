@@ -35,9 +35,10 @@ class Cluster:
     """Nodes 0 to 2 have all shards, and lead one each as far as there are any. A further node has no replica of the first shard.
 
     Several shards would spread to a fourth node. So there two further nodes form another region, and divide its replicas among them.
+    With `first_version`, node 0 understands only that format version.
     """
 
-    def __init__(self, shards: int) -> None:
+    def __init__(self, shards: int, first_version: int | None = None) -> None:
         self.shards = shards
         ports = sorted(new_port() for _ in range(4 if shards == 1 else 5))
         self.standalone = [new_port() for _ in ports]
@@ -52,7 +53,8 @@ class Cluster:
             own = ["--tls-port", self.tls[port], "--tls-standalone-port", self.tls[standalone], "--tls-replica-port", self.tls[replica]]
             if shards > 1:
                 own += ["--cluster-region", "near" if port in ports[:3] else "far"]
-            self.nodes.append(Server("slotcast", [*flags, *own, "--standalone-port", standalone, "--replica-port", replica], port))
+            env = {"SLOTCAST_VERSION": str(first_version)} if first_version and port == ports[0] else None
+            self.nodes.append(Server("slotcast", [*flags, *own, "--standalone-port", standalone, "--replica-port", replica], port, env=env))
         self.settle()
         wait("the replicas are in their places", lambda: not any(node.call("CLUSTER", "ARRANGE") for node in self.nodes))
         first = min(held_shards(self.nodes[0]))
