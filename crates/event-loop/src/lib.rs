@@ -10,6 +10,7 @@
 pub mod blocking_pool;
 pub mod class;
 mod queues;
+mod spin;
 pub mod stage;
 mod state;
 mod threads;

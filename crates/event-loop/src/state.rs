@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use crate::class::Class;
 use crate::queues::Queues;
+use crate::spin::Spin;
 
 /// The sockets are polled after so long, however many tasks are ready.
 const ROUND: Duration = Duration::from_millis(1);
@@ -28,6 +29,8 @@ pub enum Step<T> {
     Run(T),
     /// Run the reactor until a task is ready.
     Poll,
+    /// The same without waiting, after other threads were offered the core.
+    Spin,
     /// Sleep until it is woken.
     Sleep,
 }
@@ -66,6 +69,7 @@ pub struct State<T> {
     /// By class.
     stalled: [usize; Class::ALL.len()],
     round_ends: Instant,
+    pub spin: Spin,
 }
 
 impl<T> State<T> {
@@ -84,6 +88,7 @@ impl<T> State<T> {
             is_controlled: false,
             stalled: Default::default(),
             round_ends: now,
+            spin: Spin::new(now),
         }
     }
 
@@ -96,6 +101,7 @@ impl<T> State<T> {
         let class = self.next().filter(|_| may_run);
         let (activity, step) = match class.and_then(|class| Some((class, self.queues.pop(class)?))) {
             Some((class, task)) => (Activity::Running(class, now), Step::Run(task)),
+            None if may_poll && self.spins(now) => (Activity::Polling, Step::Spin),
             None if may_poll => (Activity::Polling, Step::Poll),
             None => (Activity::Asleep, Step::Sleep),
         };
@@ -106,11 +112,17 @@ impl<T> State<T> {
         step
     }
 
+    /// Only a thread that is alone does: with further ones, a gap is no pause of the loop.
+    fn spins(&mut self, now: Instant) -> bool {
+        self.width == 1 && self.stalled() == 0 && !self.has_work() && self.spin.begin_poll(self.busy, now)
+    }
+
     fn finish(&mut self, thread: usize, now: Instant) {
         match std::mem::replace(&mut self.threads[thread], Activity::Awake) {
             Activity::Polling => {
                 (self.is_polled, self.round_ends) = (false, now + ROUND);
                 self.queues.begin_round();
+                self.spin.end_poll(now);
             }
             Activity::Running(class, since) => {
                 self.is_controlled &= class != Class::Control;

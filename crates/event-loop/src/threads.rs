@@ -146,7 +146,11 @@ impl Shared {
                 step => Poll::Ready(step),
             });
             match self.reactor.handle().block_on(tasks) {
-                Step::Poll => poller.measure(|| self.poll()),
+                Step::Poll => poller.measure(|| self.poll(true)),
+                Step::Spin => {
+                    thread::yield_now();
+                    self.poll(false);
+                }
                 _ if self.sleep(number) => {}
                 _ => return,
             }
@@ -175,8 +179,8 @@ impl Shared {
         step
     }
 
-    /// Runs the reactor's own tasks and polls the sockets: once, or until one of the loop's tasks is ready.
-    fn poll(&self) {
+    /// Runs the reactor's own tasks and polls the sockets: once, or if it `waits`, until one of the loop's tasks is ready.
+    fn poll(&self, waits: bool) {
         let mut has_polled = false;
         self.reactor.block_on(poll_fn(|context| {
             let mut state = self.state.lock();
@@ -184,7 +188,7 @@ impl Shared {
                 state.poller = None;
                 return Poll::Ready(());
             }
-            match state.has_work() {
+            match !waits || state.has_work() {
                 true => context.waker().wake_by_ref(),
                 false => state.poller = Some(context.waker().clone()),
             }

@@ -27,7 +27,11 @@ pub fn watch(shared: &Arc<Shared>, most: usize, is_always_wide: &dyn Fn() -> boo
     loop {
         let least = if is_always_wide() { most } else { 1 };
         let (mut state, now) = (shared.state.lock(), Instant::now());
-        let usage = Usage { busy: state.busy, processor: Duration::from_nanos(shared.used.load(Relaxed)) };
+        let usage = Usage {
+            busy: state.busy,
+            spun: state.spin.spent,
+            processor: Duration::from_nanos(shared.used.load(Relaxed)),
+        };
         state.review(width.follow(usage, now).max(least), now);
         let is_stalled = state.stalled() > 0;
         HAS_STALLED.store(is_stalled, Relaxed);

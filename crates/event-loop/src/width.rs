@@ -23,6 +23,8 @@ pub struct Usage {
     pub busy: Duration,
     /// Time on a processor.
     pub processor: Duration,
+    /// The part of that which was [spun](crate::spin), and so is free for more work.
+    pub spun: Duration,
 }
 
 /// The number of active threads, and what it was last judged by.
@@ -47,7 +49,8 @@ impl Width {
             return self.width;
         }
         self.last = (usage, now);
-        let cores = (usage.processor - before.processor).div_duration_f64(now - since);
+        let worked = (usage.processor - before.processor).saturating_sub(usage.spun - before.spun);
+        let cores = worked.div_duration_f64(now - since);
         let busy = (usage.busy - before.busy).div_duration_f64(now - since);
         if self.width > 1 && cores < CONTENDED * busy {
             let is_repeated = now < self.paused_until + self.pause;
