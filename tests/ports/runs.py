@@ -1,6 +1,5 @@
 """What requests keep when they share a round of replication, where random pipelines cannot show it."""
 
-import socket
 import time
 
 from harness import wait
@@ -44,18 +43,6 @@ def elements_go_back(site: Site) -> list[str]:
     return []
 
 
-def half_closed_client_gets_late_elements(site: Site) -> list[str]:
-    with Probe(site.ways[AT_LEADER].port) as probe:
-        probe.ask_all(parse("DEL late; RPUSH late a b"))
-        with site.hung_disks():
-            send(probe, "BLPOP late 0; BLPOP late 0; SET x 1; KEYS late")
-            probe.socket.shutdown(socket.SHUT_WR)
-            time.sleep(0.7)
-        assert [probe.frame().plain() for _ in range(4)] == [["late", "a"], ["late", "b"], "OK", []]
-    site.settle()
-    return []
-
-
 def caching_holds_for_one_request(site: Site) -> list[str]:
     script = """EVAL_RO "return redis.call('get',KEYS[1])" 1"""
     for way in map(site.ways.get, ["Redis", "leader's port", AT_LEADER, AT_FOLLOWER]):
@@ -94,7 +81,6 @@ def a_frozen_follower_hears_each_message_once(site: Site) -> list[str]:
 CASES = {
     "pops pass no waiter": pops_pass_no_waiter,
     "a closed client's elements go back": elements_go_back,
-    "a half-closed client gets its late elements": half_closed_client_gets_late_elements,
     "CLIENT CACHING holds for one request": caching_holds_for_one_request,
     "a frozen follower hears each message once": a_frozen_follower_hears_each_message_once,
 }

@@ -203,11 +203,9 @@ impl Connection {
 
     /// Whether the client of a run's pops has gone or lost the right, so that its connection has to close and put their elements back.
     ///
-    /// Otherwise its pops follow the rule for a late reply: only a reset will show that their elements were not wanted.
+    /// Behind another request, a pop follows the rule for a late reply. Only a reset will show that its element was not wanted.
     pub(crate) fn forfeits_elements(&mut self, begins_with_pop: bool) -> bool {
-        // A pop that has waited for nothing before it is late whatever the reason, like one that goes alone.
-        self.delay.has_met_work &= !begins_with_pop;
-        let has_gone = self.session.client.is_killed();
+        let has_gone = self.session.client.is_killed() || begins_with_pop && self.has_given_up_pop(false);
         let context = &self.server.context;
         let forfeits = self.input.popped().any(|(_, pop, _)| {
             has_gone || self.session.admit_again(context, first_request(pop).0.as_args()).is_err()
