@@ -70,6 +70,8 @@ pub struct State<T> {
     stalled: [usize; Class::ALL.len()],
     round_ends: Instant,
     pub spin: Spin,
+    /// A loop that is limited to one thread may be under a quota, which spinning would use up.
+    may_spin: bool,
 }
 
 impl<T> State<T> {
@@ -89,6 +91,7 @@ impl<T> State<T> {
             stalled: Default::default(),
             round_ends: now,
             spin: Spin::new(now),
+            may_spin: threads > 1,
         }
     }
 
@@ -114,7 +117,11 @@ impl<T> State<T> {
 
     /// Only a thread that is alone does: with further ones, a gap is no pause of the loop.
     fn spins(&mut self, now: Instant) -> bool {
-        self.width == 1 && self.stalled() == 0 && !self.has_work() && self.spin.begin_poll(self.busy, now)
+        self.may_spin
+            && self.width == 1
+            && self.stalled() == 0
+            && !self.has_work()
+            && self.spin.begin_poll(self.busy, now)
     }
 
     fn finish(&mut self, thread: usize, now: Instant) {
@@ -301,6 +308,16 @@ mod tests {
         for class in Class::ALL {
             state.queues.push(class, class, false);
             assert_eq!(state.step(4, now), Step::Run(class));
+        }
+    }
+
+    #[test]
+    fn a_loop_that_is_limited_to_one_thread_never_spins() {
+        for threads in [1, 2] {
+            let begun = Instant::now();
+            let mut state = State::<()>::new(threads, begun);
+            state.busy = Duration::from_secs(1);
+            assert_eq!(matches!(state.step(0, begun + state.busy), Step::Spin), threads > 1);
         }
     }
 }
