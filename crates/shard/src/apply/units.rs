@@ -18,7 +18,7 @@ use crate::apply::entry::Entry;
 use crate::apply::lookahead::Parsed;
 use crate::apply::machine::ShardMachine;
 use crate::asker::{Asker, Occasion};
-use crate::log::proposal::Unit;
+use crate::log::proposal::{Effects, Unit};
 use crate::log::request::parse_logged;
 use crate::log::selection::{Selection, Sorted};
 use crate::migration::departure::{Departure, SPANNED};
@@ -140,25 +140,7 @@ impl ShardMachine {
                 let follows = self.shard.history.applied() < *unseen;
                 self.note_condition(entry, follows && *shifts == self.shard.stamp.applied().shifts());
             }
-            Unit::Effects(effects) => {
-                let Ok(requests) = effects.requests() else {
-                    return entry.stop_at("an unknown form of a script's writes".into());
-                };
-                self.cache_texts(&effects.texts, entry.rules);
-                let occasion = Occasion { now: effects.now, seed: effects.seed, ..occasion };
-                // They are one request to their client, and get one lap.
-                let stopwatch = std::mem::take(&mut entry.stopwatch);
-                let mut unread = std::mem::take(&mut entry.unread);
-                unread.clear();
-                self.transaction(
-                    entry,
-                    (&[], &requests),
-                    (selection, occasion),
-                    &mut Reply::new(&mut unread, Proto::Resp2),
-                );
-                entry.unread = unread;
-                entry.stopwatch = stopwatch;
-            }
+            Unit::Effects(effects) => self.effects(entry, effects, selection, occasion),
             Unit::Tag(tag, messages) if entry.left.is_none() => self.tagged(entry, *tag, messages),
             Unit::Request(_)
             | Unit::Transaction { .. }
@@ -167,6 +149,29 @@ impl ShardMachine {
             | Unit::Tag(..)
             | Unit::Answer(_) => entry.stop_at("an unknown kind of entry".into()),
         }
+    }
+
+    /// Executes a script's writes.
+    fn effects(
+        &self,
+        entry: &mut Entry<'_>,
+        effects: &Effects<'_>,
+        selection: Selection,
+        occasion: Occasion,
+    ) {
+        let Ok(requests) = effects.requests() else {
+            return entry.stop_at("an unknown form of a script's writes".into());
+        };
+        self.cache_texts(&effects.texts, entry.rules);
+        let occasion = Occasion { now: effects.now, seed: effects.seed, ..occasion };
+        // They are one request to their client, and get one lap.
+        let stopwatch = std::mem::take(&mut entry.stopwatch);
+        let mut unread = std::mem::take(&mut entry.unread);
+        unread.clear();
+        let reply = &mut Reply::new(&mut unread, Proto::Resp2);
+        self.transaction(entry, (&[], &requests), (selection, occasion), reply);
+        entry.unread = unread;
+        entry.stopwatch = stopwatch;
     }
 
     /// Adds the texts that a script has used to the script cache. A loaded script stays loaded.
