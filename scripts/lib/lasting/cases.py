@@ -82,7 +82,7 @@ CASES = [
     *(Case(f"{load.name}-memory", load, (">=", 1.0), MEMORY) for load in (ASIDE_1K, ASIDE_32K)),
     *(Case(f"{load.name}-files", load, (">=", 1.25), peer=VALKEY_FILES, group="files") for load in (ASIDE_1K, SET_1K, ASIDE_32K)),
     Case("paced-4k", PACED_4K, ("<=", 4.0), figure="p99_us"),
-    Case("get-64", GET_64, (">=", 1.0), peer=DEFAULT.earlier),
+    Case("get-64", GET_64, (">=", 1.0)),
     *(Case(f"{load.name}-rss", load, ("<=", 1.0), peer=DEFAULT.earlier, figure="peak_rss_mib", group="rss")
       for load in (SET_64, ASIDE_1K, SET_1K, SET_1K_P16, ASIDE_32K)),
     *(Case(f"{load.name}-restart", load, ("<=", 1.5), peer=DEFAULT.earlier, figure="restart_s", group="restart")
