@@ -1,6 +1,6 @@
 //! Where a member's entries are in the files of the log, and how they are read back.
 //!
-//! They are kept as *runs*: entries of one term that lie near each other. A run is read with one call and takes eight bytes an
+//! They are kept as *runs*: entries of one term that lie near each other. A run is read with one call and grows by eight bytes an
 //! entry, so a log of millions of entries is back in about the time it takes to apply them. What an entry says is unknown here.
 
 use std::collections::VecDeque;
@@ -13,6 +13,8 @@ use crate::wal::segment::{Position, name};
 
 /// Bytes of a file that a run spans, at most: they stay in the processor's cache. A longer entry is a run by itself.
 const RUN_BYTES: u64 = 64 << 10;
+/// Bytes of other records between two entries of a run, at most. Copying more costs more than another call.
+const SKIPPED_BYTES: u64 = 8 << 10;
 
 /// Entries of one term, without a gap, in one segment. Never empty.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,6 +32,14 @@ impl Run {
     /// The index behind the last one.
     pub fn end(&self) -> u64 {
         self.first + self.bodies.len() as u64
+    }
+
+    /// Whether a body of `length` bytes lies near enough behind these to be read with them.
+    fn is_near(&self, (segment, offset): Position, length: u32) -> bool {
+        let end = self.at.1 + self.bodies.last().map_or(0, |body| u64::from(body.end));
+        segment == self.at.0
+            && offset <= end + SKIPPED_BYTES
+            && offset + u64::from(length) <= self.at.1 + RUN_BYTES
     }
 
     /// Each one's index, and where its body is.
@@ -66,9 +76,7 @@ impl Entries {
             self.0.clear();
         }
         match self.0.back_mut() {
-            Some(run)
-                if (run.term, run.at.0) == (term, at.0) && at.1 + length as u64 <= run.at.1 + RUN_BYTES =>
-            {
+            Some(run) if run.term == term && run.is_near(at, length) => {
                 let start = (at.1 - run.at.1) as u32;
                 run.bodies.push(start..start + length);
             }
@@ -147,6 +155,15 @@ mod tests {
         entries.runs().flat_map(of_run).collect()
     }
 
+    #[test]
+    fn a_run_spans_short_records_of_other_members_but_no_long_ones() {
+        let mut entries = Entries::default();
+        for (index, offset) in (0..).zip([0, 3_000, 20_000, 21_000]) {
+            entries.append((1, index), (1, offset), 1_000);
+        }
+        assert_eq!(Vec::from_iter(entries.runs().map(|run| run.first..run.end())), [0..2, 2..4]);
+    }
+
     proptest! {
         #[test]
         fn runs_hold_what_a_plain_list_would(
@@ -168,6 +185,7 @@ mod tests {
                     }
                     2 => term += 1,
                     3 => at = (at.0 + 1, 0),
+                    6 => at.1 += length as u64,
                     _ => {
                         let index = match step { 4 => earlier, 5 => next + back, _ => next };
                         entries.append((term, index), at, length);

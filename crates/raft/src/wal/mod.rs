@@ -4,7 +4,7 @@
 //! append ─ queue ── write (page cache) ─┬─ done            Sync::Background: the kernel has it
 //!                                       └─ flusher: fdatasync ─ done   Sync::Always: the disk has it
 //! segments   1 ─ 2 ─ 3 ─ 4 (written to)      deleted from the front, once snapshots cover all that is in them
-//! restart    scan ─ trust? ─ a member's votes and entries, by (group, member)
+//! restart    outlines ─ scan ─ trust? ─ a member's votes and entries, by (group, member)
 //! ```
 //!
 //! One log for all groups of a node, because then one fdatasync covers whatever all of them have waiting, and because
@@ -23,6 +23,7 @@ pub mod flush;
 pub mod flusher;
 mod ledger;
 pub mod log;
+pub mod outline;
 mod pages;
 pub(crate) mod places;
 mod queue;

@@ -5,19 +5,17 @@ use std::io;
 use std::sync::Arc;
 
 use crate::wal::Key;
-use crate::wal::disk::{Disk, DiskFile};
+use crate::wal::disk::Disk;
 use crate::wal::flusher::Flusher;
 use crate::wal::log::Wal;
-use crate::wal::reserve;
-use crate::wal::scan::{Corrupt, Found, Scan};
-use crate::wal::segment::{FAILED, HEADER, Header, failure_name, name, number};
+use crate::wal::scan::{Found, Scan};
+use crate::wal::segment::{FAILED, Header, failure_name, name, number};
 use crate::wal::trust::{Boot, Sync, trust};
 use crate::wal::writer::{Sizes, UNFINISHED, Writer};
+use crate::wal::{outline, reserve};
 
 /// While this file is there, the log counts as gone: it is being set aside.
 const GONE: &str = "gone";
-/// Bytes of a segment that are read at once: they stay in the processor's cache. More where records are long.
-const PIECE: u64 = 256 << 10;
 
 /// A start that finds no room takes from the reserve so many times: enough for all of it.
 const START_ATTEMPTS: usize = 80;
@@ -154,43 +152,14 @@ fn numbers(disk: &dyn Disk) -> io::Result<Vec<u64>> {
 /// `Err(why)`: it must not be believed.
 fn read(disk: &dyn Disk, numbers: &[u64], boot: Option<Boot>) -> io::Result<Result<Scan, String>> {
     let mut scan = Scan::new(boot);
-    let mut buffer = Vec::new();
-    for number in numbers {
-        if let Err(corrupt) = read_segment(&mut scan, *number, &*disk.open(&name(*number))?, &mut buffer)? {
+    for (number, outline) in numbers.iter().zip(outline::read_all(disk, numbers)) {
+        if let Err(corrupt) = scan.segment(*number, &outline?) {
             return Ok(Err(corrupt.to_string()));
         }
     }
     match scan.end {
         None if !numbers.is_empty() => Ok(Err("its first segment is damaged".to_owned())),
         _ => Ok(Ok(scan)),
-    }
-}
-
-/// Piece by piece into the same memory: fresh memory costs more than the read.
-fn read_segment(
-    scan: &mut Scan,
-    number: u64,
-    file: &dyn DiskFile,
-    buffer: &mut Vec<u8>,
-) -> io::Result<Result<(), Corrupt>> {
-    let length = file.length()?;
-    let header = match scan.begin(number, length, &file.read_at(0, length.min(PIECE) as usize)?) {
-        Ok(Some(header)) => header,
-        nothing => return Ok(nothing.map(drop)),
-    };
-    let (mut at, mut most) = (HEADER as u64, PIECE);
-    loop {
-        buffer.resize(most.min(length - at) as usize, 0);
-        file.read_into(at, buffer)?;
-        let is_last = at + buffer.len() as u64 == length;
-        let taken = scan.records(&header, at, buffer);
-        at += taken as u64;
-        if is_last {
-            return Ok(scan.finish(&header, at, &buffer[taken..]));
-        }
-        if taken < buffer.len() / 4 * 3 {
-            most *= 2;
-        }
     }
 }
 
@@ -387,7 +356,7 @@ mod tests {
     #[test]
     fn records_of_any_length_come_back_whichever_pieces_they_are_read_in() {
         let disk = SimulatedDisk::default();
-        let lengths = [1, 200_000, 100_000, 0, 3 * PIECE as usize, 7, 50_000, 2_000_000, 9];
+        let lengths = [1, 200_000, 100_000, 0, 3 * outline::PIECE as usize, 7, 50_000, 2_000_000, 9];
         let bodies: Vec<Vec<u8>> = (1..).zip(lengths).map(|(byte, length)| vec![byte; length]).collect();
         let (wal, ..) = start(&disk, Sync::Background, 1).unwrap();
         (0..).zip(&bodies).for_each(|(index, body)| wal.append([append(index, body)], Box::new(drop)));

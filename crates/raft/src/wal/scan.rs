@@ -1,4 +1,4 @@
-//! Reads a log back: what each member had, and where the log really ends. Pure: segments' bytes in, findings out.
+//! Reads a log back: what each member had, and where the log really ends. Pure: segments' outlines in, findings out.
 //!
 //! The end may be torn: a write that was under way when the process or the machine died. It is cut off. But a record
 //! that was on the disk for certain (a later `Synced` record says so, or no machine died at all and yet good records
@@ -9,6 +9,7 @@ use std::fmt;
 
 use crate::wal::entries::Entries;
 use crate::wal::ledger::Ledger;
+use crate::wal::outline::Outline;
 use crate::wal::record::{HEAD, Kind, Record};
 use crate::wal::segment::{HEADER, Header, Position, name};
 use crate::wal::trust::{Boot, End};
@@ -43,7 +44,7 @@ impl fmt::Display for Corrupt {
 
 impl std::error::Error for Corrupt {}
 
-/// The state of reading. Give it every segment, in order: [`Scan::begin`], its [`Scan::records`] piece by piece, [`Scan::finish`].
+/// The state of reading. Give it every segment, in order.
 #[derive(Debug, Default)]
 pub struct Scan {
     /// The present boot.
@@ -74,78 +75,63 @@ impl Scan {
         Scan { boot, ..Scan::default() }
     }
 
-    /// Begins the next segment, of `length` bytes, by its first ones. Its header; none: there is nothing to read in it.
-    pub fn begin(&mut self, number: u64, length: u64, first: &[u8]) -> Result<Option<Header>, Corrupt> {
+    /// Takes the next segment.
+    pub fn segment(&mut self, number: u64, outline: &Outline) -> Result<(), Corrupt> {
         if let Some(last) = self.last.replace(number)
             && number != last + 1
         {
             return Err(Corrupt(format!("segment {} is missing", last + 1)));
         }
-        let header = Header::parse(first)
+        let header = outline
+            .header
             .filter(|header| header.number == number && self.wal.is_none_or(|wal| wal == header.wal));
         let Some(header) = header else {
             self.cut.get_or_insert((number, 0));
-            return Ok(None);
+            return Ok(());
         };
-        let leading = first.get(HEADER..).and_then(|bytes| Record::parse(header.mark(), bytes));
-        if let Some(Record { kind: Kind::Truncate, key: NODE, term, index, .. }) = leading
+        if let Some((Record { kind: Kind::Truncate, key: NODE, term, index, .. }, _)) =
+            outline.records().next()
             && let Some(ended) = self.ended.filter(|ended| *ended < (term, index))
         {
             self.cut.get_or_insert(ended);
         }
-        if self.cut.is_none() {
-            self.wal = Some(header.wal);
-            self.end = Some(End { boot: header.boot, sync: header.sync, stopped: false });
-            self.ledger.begin(number);
-            self.ledger.wrote(length);
+        if self.cut.is_some() {
+            return self.vouch(&header, outline.records().map(|(record, _)| record).chain(outline.strays()));
         }
-        Ok(Some(header))
+        self.wal = Some(header.wal);
+        self.end = Some(End { boot: header.boot, sync: header.sync, stopped: false });
+        self.ledger.begin(number);
+        self.ledger.wrote(outline.length);
+        let mut at = HEADER as u64;
+        for (record, size) in outline.records() {
+            self.take(&record, (number, at), size);
+            at += size as u64;
+        }
+        self.ended = Some((number, outline.end));
+        if outline.is_torn {
+            self.cut = self.ended;
+        }
+        self.vouch(&header, outline.strays())
     }
 
-    /// Takes the whole records that `bytes`, which are at `offset` of the segment, begin with; how long they are.
-    pub fn records(&mut self, header: &Header, offset: u64, bytes: &[u8]) -> usize {
-        let (mark, mut taken) = (header.mark(), 0);
-        while self.cut.is_none()
-            && let Some(record) = Record::parse(mark, &bytes[taken..])
-        {
-            self.take(&record, (header.number, offset + taken as u64));
-            taken += record.size();
-        }
-        taken
-    }
-
-    /// Ends the segment with all that is behind its last whole record. Zeros are its end; anything else is torn.
-    pub fn finish(&mut self, header: &Header, offset: u64, rest: &[u8]) -> Result<(), Corrupt> {
-        self.ended = Some((header.number, offset));
-        if rest.iter().any(|byte| *byte != 0) {
-            self.cut.get_or_insert((header.number, offset));
-        }
-        self.vouch(header, rest)
-    }
-
-    /// Whether something after the cut says that what is cut off was kept.
-    fn vouch(&mut self, header: &Header, bytes: &[u8]) -> Result<(), Corrupt> {
+    /// Fails if one of these records behind the cut says that what is cut off was kept.
+    fn vouch<'a>(
+        &self,
+        header: &Header,
+        mut records: impl Iterator<Item = Record<'a>>,
+    ) -> Result<(), Corrupt> {
         let Some(cut) = self.cut else { return Ok(()) };
-        let mark = header.mark().to_le_bytes();
         let same_boot = header.boot.is_some() && header.boot == self.boot;
-        let mut at = 0;
-        while let Some(found) = bytes.get(at..).and_then(|rest| rest.windows(4).position(|four| four == mark))
+        if records.any(|record| same_boot || record.kind == Kind::Synced && (record.term, record.index) > cut)
         {
-            at += found;
-            if let Some(record) = bytes.get(at..).and_then(|rest| Record::parse(header.mark(), rest)) {
-                let synced = record.kind == Kind::Synced && (record.term, record.index) > cut;
-                if synced || same_boot {
-                    let (segment, offset) = cut;
-                    let file = name(segment);
-                    return Err(Corrupt(format!("{file} is bad at byte {offset}, and good records follow")));
-                }
-            }
-            at += 1;
+            let (segment, offset) = cut;
+            let file = name(segment);
+            return Err(Corrupt(format!("{file} is bad at byte {offset}, and good records follow")));
         }
         Ok(())
     }
 
-    fn take(&mut self, record: &Record, (segment, at): Position) {
+    fn take(&mut self, record: &Record, (segment, at): Position, size: usize) {
         let Record { kind, key, term, index, body } = *record;
         if kind == Kind::Cleared {
             (self.members, self.note) = Default::default();
@@ -171,7 +157,7 @@ impl Scan {
         match kind {
             Kind::Vote => member.vote = Some((term, index, body[1] == [1])),
             Kind::Append => {
-                member.entries.append((term, index), (segment, at + HEAD as u64), body[1].len() as u32);
+                member.entries.append((term, index), (segment, at + HEAD as u64), (size - HEAD) as u32);
                 self.ledger.appended(key, index);
             }
             Kind::Truncate => member.entries.truncate(index),
@@ -211,11 +197,12 @@ mod tests {
     const BOOT: Option<Boot> = Some(Boot(1));
 
     impl Scan {
-        /// A segment in one piece.
         fn read(&mut self, number: u64, bytes: &[u8]) -> Result<(), Corrupt> {
-            let Some(header) = self.begin(number, bytes.len() as u64, bytes)? else { return Ok(()) };
-            let end = HEADER + self.records(&header, HEADER as u64, &bytes[HEADER..]);
-            self.finish(&header, end as u64, &bytes[end..])
+            let file = SimulatedDisk::default().create(&name(number)).unwrap();
+            file.write_at(0, bytes).unwrap();
+            let mut outline = Outline::default();
+            outline.read_on(&*file, usize::MAX).unwrap();
+            self.segment(number, &outline)
         }
     }
 
