@@ -44,6 +44,8 @@ END = b"the end of the batch"
 NOT_SERVED = re.compile(rb"^-(?:CLUSTERDOWN|UNCERTAIN|TRYAGAIN|MOVED) [^\r]*", re.MULTILINE)
 ERROR = re.compile(rb"^-[A-Z]{3,} [^\r]*", re.MULTILINE)
 USER = ["ACL", "SETUSER", "batches", "reset", "on", ">password", "+@all", "~key:*", "~{b}*", "~[abc]", "&*"]
+# A replica redirects WATCH, a write that is only queued, and a read by a command that could write.
+REDIRECTED = ("WATCH", "INCR", "SORT", "GEORADIUS", "GEORADIUSBYMEMBER")
 # How a connection begins.
 CLIENTS = {"plain": "PING", "ACL user": "AUTH batches password", "tracking": "HELLO 3; CLIENT TRACKING ON", "TLS": "PING"}
 
@@ -164,8 +166,7 @@ class Meter:
         # A node without a replica waits for the leader at each change between reads and writes.
         if self.way.name in CLUSTER_WRITERS and not (self.way.name == WITHOUT_REPLICA and sample.kind == "read"):
             yield True
-        # A replica redirects WATCH, and a write that is only queued.
-        is_redirected = self.way.name not in CLUSTER_WRITERS and any(words[0] in ("WATCH", "INCR") for words in sample.requests)
+        is_redirected = self.way.name not in CLUSTER_WRITERS and any(words[0] in REDIRECTED for words in sample.requests)
         takes_ticket = self.way.name == WITHOUT_REPLICA and may_block(sample)
         if sample.kind in ("read", "keyless") and not is_redirected and not takes_ticket:
             yield False

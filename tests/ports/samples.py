@@ -104,10 +104,12 @@ REFUSED = re.compile(
     r"ACL (LOAD|SAVE)|ASKING|BGREWRITEAOF|BGSAVE|CLIENT CACHING|CLUSTER .*|CONFIG REWRITE|DISCARD|EXEC|(FUNCTION|SCRIPT) KILL"
     r"|(FUNCTION )?RESTORE(-ASKING)?|LATENCY GRAPH|MIGRATE|OBJECT FREQ|READONLY|READWRITE|REPLICAOF|SLAVEOF"
 )
-# COMMAND flags neither as writes nor as reads.
+# Where COMMAND's flags do not say what the sample does. SORT and GEORADIUS write only with STORE, as in SHAPES.
 KINDS = {
     "write": re.compile("EVAL|EVALSHA|FCALL"),
-    "read": re.compile("EVAL_RO|EVALSHA_RO|FCALL_RO|WATCH"),
+    "read": re.compile(
+        r"EVAL_RO|EVALSHA_RO|FCALL_RO|WATCH|SORT|GEORADIUS(BYMEMBER)?|FUNCTION (DUMP|LIST)|SCRIPT (EXISTS|SHOW)|(OBJECT|JSON\.DEBUG) HELP"
+    ),
     "other": re.compile("IMPORT (ABORT|APPLY|BEGIN|END|STATUS)|SCRIPT (FLUSH|LOAD)|(BG)?SAVE"),
 }
 
@@ -140,6 +142,9 @@ SHAPES = [
     shape("GET of a string", "read", "GET @string"),
     shape("PING with a text", "keyless", "PING text"),
     shape("PUBLISH to a channel", "keyless", "PUBLISH news 1"),
+    shape("SORT that stores", "write", "SORT @list STORE @new"),
+    shape("GEORADIUS that stores", "write", "GEORADIUS @geo 1 1 1 km STORE @new"),
+    shape("GEORADIUSBYMEMBER that stores", "write", "GEORADIUSBYMEMBER @geo 1 1 km STORE @new"),
     shape("EVAL that writes", "write", f"EVAL {WRITING_SCRIPT} 1 @string"),
     shape("EVAL that publishes", "write", f"EVAL {PUBLISHING_SCRIPT} 1 @string"),
     shape("EVAL_RO of a string", "read", f'EVAL_RO "{SCRIPT}" 1 @string'),
