@@ -9,7 +9,7 @@ const GAIN_PART: u64 = 16;
 /// ... and at least so many bytes: what lies in the slabs that are being filled moves in every pass.
 const LEAST_GAIN: u64 = 1 << 20;
 /// Gaps that no pass could close are tried again after so long, since a snapshot or a slow command may have held them. The time
-/// doubles with each failure.
+/// doubles with each retry that fails.
 const FIRST_RETRY: Duration = Duration::from_secs(10);
 const LONGEST_RETRY: Duration = Duration::from_secs(3600);
 
@@ -103,7 +103,9 @@ impl Backoff {
             self.is_thorough = false;
             self.retry = Duration::ZERO;
         } else if self.is_thorough {
-            self.retry = (2 * self.retry).clamp(FIRST_RETRY, LONGEST_RETRY);
+            // A pass before the wait has ended is for new gaps. Dozens of those fail while the keys of moved slots are being freed.
+            let wait = if now < self.until { self.retry } else { 2 * self.retry };
+            self.retry = wait.clamp(FIRST_RETRY, LONGEST_RETRY);
             // Gaps that opened during the pass have not been tried yet.
             self.stuck = pass.gaps_before;
             self.until = now + self.retry;
@@ -183,6 +185,20 @@ mod tests {
         assert_eq!(passes.len(), 12);
         let now = Duration::from_secs(10_000);
         assert_eq!([70, 10, 30].map(|gaps| backoff.closable(gaps * MB, now) / MB), [20, 0, 20]);
+    }
+
+    #[test]
+    fn gaps_that_open_pass_after_pass_are_tried_again_soon_after_the_last() {
+        let mut backoff = Backoff::default();
+        for second in 1..=30 {
+            let gaps_before = 10 * second * MB;
+            let pass = Outcome { gaps_before, gaps_after: gaps_before + 10 * MB, moved: 0 };
+            backoff.note(pass, Duration::from_secs(second));
+        }
+        assert_eq!(
+            [39, 40].map(|second| backoff.closable(20 * MB, Duration::from_secs(second)) / MB),
+            [0, 20]
+        );
     }
 
     #[test]
