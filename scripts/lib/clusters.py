@@ -1,92 +1,125 @@
-"""Clusters for tests and measurements: three slotcast nodes, or (to check the tests themselves) a real Redis Cluster.
+"""Clusters of the servers that `launcher` starts: slotcast of any release, or (to check the tests themselves) a real Redis Cluster."""
 
-Both offer the same verbs, node numbers count from 1:
-start, kill (SIGKILL), terminate (SIGTERM), pause (SIGSTOP), resume, restart, stop. Only processes started here are touched.
-"""
-
+import functools
+import itertools
 import os
-import random
 import shutil
-import signal
-import socket
 import subprocess
 import tempfile
 import time
 from pathlib import Path
 
 import certificates
-from resp import Connection, ReplyError, fields
+from launcher import Server, located
+from loopback import HOST, OFFSETS, free_base_port
+from resp import ReplyError, ask, fields
+from waiting import PATIENCE_S, wait_until
 
 ROOT = Path(__file__).resolve().parents[2]
+TARGET = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")).resolve()
 MASTERS = 3
 SLOTS = 16384
-# Sockets that stand for the ports which this process has claimed.
-CLAIMS: list[socket.socket] = []
+# Over disks that take half a second for a write, a cluster forms in half a minute.
+START_S = 120
+STOP_S = 30
 
 
-def free_base_port(count):
-    """A port such that `count` ports from it are free, and what nodes there may take besides. Below the ephemeral range."""
-    for _ in range(200):
-        base = random.randrange(11000, 20000, 10)
-        # Clients, TLS, replicas (numbered from 1), standalone, Sentinel, the bus.
-        ports = [base + beside + i for beside in (0, 1000, 2000, 3000, 4000, 10000) for i in range(count + 1)]
-        if all(claim(port) for port in ports if port % 10 == 0) and all(map(is_free, ports)):
-            return base
-    raise RuntimeError("no free range of ports between 11000 and 20000")
+def current_build():
+    return os.environ.get("SLOTCAST_BINARY") or quick_build()
 
 
-def claim(first: int) -> bool:
-    """Claims ten ports for as long as this process lives, unless another test has. That nobody listens there is not enough: a
-    node may be about to start, or be down for a moment. So all tests, in any language, hold the first port of the ten by UDP."""
-    held = socket.socket(type=socket.SOCK_DGRAM)
-    try:
-        held.bind(("127.0.0.1", first))
-    except OSError:
-        held.close()
-        return False
-    CLAIMS.append(held)
-    return True
+@functools.cache
+def quick_build():
+    """With the targets of scripts/cluster, so that each reuses the other's build."""
+    subprocess.run(["cargo", "build", "--profile", "quick", "--workspace", "--bin", "slotcast", "--test", "threads"], cwd=ROOT, check=True)
+    return TARGET / "quick/slotcast"
 
 
-def is_free(port):
-    with socket.socket() as probe:
-        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+def seed_flags(ports, host=HOST):
+    """What makes a slotcast a node of the cluster at these ports."""
+    return ["--cluster-enabled", "yes", "--cluster-seeds", *(f"{host}:{port}" for port in ports)]
+
+
+def is_up(server):
+    return fields(server.call("CLUSTER", "INFO"))["cluster_state"] == "ok"
+
+
+def join_redis(servers, masters, ranges=None, hosts=None):
+    """Makes a Redis Cluster of empty servers. The first are its masters, with these `ranges` of slots or else equal ones; the others
+    become their replicas in turn. `hosts` says by port where the servers reach each other, if that is through a proxy."""
+    ranges = ranges or [(SLOTS * at // masters, SLOTS * (at + 1) // masters - 1) for at in range(masters)]
+    # A replica that shares the highest epoch with its master takes over without raising it, and nobody follows.
+    for epoch, server in enumerate(servers, 1):
+        server.call("CLUSTER", "SET-CONFIG-EPOCH", epoch)
+    for master, slots in zip(servers, ranges):
+        master.call("CLUSTER", "ADDSLOTSRANGE", *slots)
+    # Gossip would take up to ten seconds.
+    for one, other in itertools.combinations(servers, 2):
+        one.call("CLUSTER", "MEET", hosts[other.port] if hosts else other.host, other.port)
+    replicas = servers[masters:]
+    for replica, master in zip(replicas, itertools.cycle(servers[:masters])):
+        wait_until("a replica knows its master", lambda: replica.call("CLUSTER", "REPLICATE", master.call("CLUSTER", "MYID")))
+    wait_until("the replicas are in sync", lambda: all(replica.is_in_sync() for replica in replicas))
+    wait_until("all know the replicas", lambda: all(server.call("CLUSTER", "NODES").count("slave") == len(replicas) for server in servers))
+    wait_until("the cluster is up", lambda: all(map(is_up, servers)))
+
+
+def route(servers, *words):
+    """Sends a command as a cluster client does: to the first server, and on to where MOVED points, if that is among the servers."""
+    by_port = {server.port: server for server in servers}
+    server = servers[0]
+    deadline = time.monotonic() + PATIENCE_S
+    while True:
         try:
-            probe.bind(("127.0.0.1", port))
-            return True
-        except OSError:
-            return False
-
-
-def wait_until(what, condition, timeout):
-    """Polls `condition` until it is true; an exception from a node that isn't there yet counts as false."""
-    deadline = time.monotonic() + timeout
-    last = None
-    while time.monotonic() < deadline:
-        try:
-            if condition():
-                return
-            last = None
-        except (OSError, ReplyError, ValueError, KeyError) as error:
-            last = error
-        time.sleep(0.05)
-    raise TimeoutError(f"waited {timeout} s for: {what}" + (f" (last: {last})" if last else ""))
+            return server.call(*words)
+        except ReplyError as error:
+            if not str(error).startswith(("MOVED", "CLUSTERDOWN", "TRYAGAIN")) or time.monotonic() > deadline:
+                raise
+            if str(error).startswith("MOVED") and (port := int(str(error).rpartition(":")[2])) in by_port:
+                server = by_port[port]
+            else:
+                time.sleep(0.05)
 
 
 class Cluster:
-    """What both kinds share: looking at the cluster through its nodes' own replies."""
+    """Nodes on ports in a row, whose numbers count from 1. It runs for the time of a `with` block."""
 
     def __init__(self, nodes):
-        self.data = Path(tempfile.mkdtemp(prefix="slotcast-clients-"))
+        self.data = Path(tempfile.mkdtemp(prefix="slotcast-cluster-"))
         self.base = free_base_port(nodes)
         self.nodes = nodes
+        self.servers = []
 
     def port(self, node):
         return self.base + node - 1
 
     def ask(self, node, *words):
-        with Connection(self.port(node)) as connection:
-            return connection.call(*words)
+        return ask(self.port(node), *words)
+
+    def kill(self, node):
+        self.servers[node - 1].kill()
+
+    def terminate(self, node):
+        self.servers[node - 1].terminate(STOP_S)
+
+    def pause(self, node):
+        self.servers[node - 1].pause()
+
+    def resume(self, node):
+        self.servers[node - 1].resume()
+
+    def restart(self, node):
+        """Stops it gracefully first, if it runs."""
+        self.terminate(node)
+        self.servers[node - 1].launch()
+
+    def stop(self):
+        for server in self.servers:
+            server.close()
+        shutil.rmtree(self.data, ignore_errors=True)
+
+    def logs(self):
+        return [server.log for server in self.servers]
 
     def owned_slots(self, view, port):
         """How many slots the node at `port` has as a master, in the eyes of node `view`."""
@@ -143,37 +176,77 @@ class Cluster:
 
 
 class SlotcastCluster(Cluster):
-    """Three nodes started by scripts/cluster in a folder and on ports of their own. With `tls` they have certificates, and
-speak TLS on further ports; with `replicas` clients find them as replicas on further ones; with `plain` they have standalone and
-Sentinel ports."""
+    """With `tls` the nodes have certificates, and speak TLS on further ports; with `replicas` clients find them as replicas on further
+    ones; with `plain` they have standalone and Sentinel ports. In the flags, {node} is a node's number. `options` are Server's."""
 
-    def __init__(self, flags="", tls=False, replicas=False, binary=None, plain=False):
-        super().__init__(MASTERS)
-        self.plain = [f"--standalone-port={self.standalone_port(1)}", f"--sentinel-port={self.sentinel_port(1)}"] if plain else []
+    def __init__(self, flags="", tls=False, replicas=False, binary=None, plain=False, nodes=MASTERS, **options):
+        super().__init__(nodes)
+        self.flags = flags
         # Nodes that start from now on run this one; None: the current build.
         self.binary = binary
-        # scripts/cluster puts the node's number in place of {node}; the first port is a multiple of ten.
-        self.flags = flags + (f" --replica-port {(self.base + 2000) // 10}{{node}}" if replicas else "")
+        self.options = options
         self.certificates = certificates.make(self.data / "certificates") if tls else None
+        wanted = {"tls-port": tls, "replica-port": replicas, "standalone-port": plain, "sentinel-port": plain}
+        self.offsets = {name: offset for name, offset in OFFSETS.items() if wanted[name]}
 
     def secure_port(self, node):
-        """As scripts/cluster has it."""
-        return self.port(node) + 1000
+        return self.port(node) + OFFSETS["tls-port"]
 
     def standalone_port(self, node):
-        return self.port(node) + 3000
+        return self.port(node) + OFFSETS["standalone-port"]
 
     def sentinel_port(self, node):
-        return self.port(node) + 4000
+        return self.port(node) + OFFSETS["sentinel-port"]
 
     def only_leader(self, view=1):
         """With one shard: the node that leads it in the eyes of node `view`, or None."""
         return next((node for node in range(1, self.nodes + 1) if self.owned_slots(view, self.port(node)) == SLOTS), None)
 
+    def start(self):
+        nodes = range(1, self.nodes + 1)
+        for node in nodes:
+            flags = seed_flags(map(self.port, nodes))
+            flags += [word for name, offset in self.offsets.items() for word in (f"--{name}", self.port(node) + offset)]
+            flags += certificates.flags(self.certificates) if self.certificates else []
+            flags += self.flags.replace("{node}", str(node)).split()
+            self.servers.append(Server(self.binary or current_build(), flags, self.port(node), wait=False, **self.options))
+        for server in self.servers:
+            server.wait_ready()
+        for node in nodes:
+            self.wait_writable(node)
+        if "sentinel-port" in self.offsets:
+            # Nodes publish their ports a moment after they join.
+            names_master = lambda node: ask(self.sentinel_port(node), "SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster")
+            wait_until("the Sentinels name a master", lambda: all(map(names_master, nodes)))
+        self.wait_serving(nodes)
+
+    def wait_writable(self, node):
+        """Until keys of different shards can be written where this node sends a client. Even a full cache takes DEL."""
+        server = self.servers[node - 1]
+        writes = lambda: all(route([server, *self.servers], "DEL", f"slotcast:up:{tag}") == 0 for tag in range(2 * self.nodes))
+        server.wait_until(f"node {node} serves all slots", lambda: self.serves_all([node]) and writes(), START_S)
+
+    def restart(self, node):
+        server = self.servers[node - 1]
+        server.words[len(self.options.get("prefix", ()))] = located(self.binary or current_build())
+        self.terminate(node)
+        server.spawn()
+        self.wait_writable(node)
+
+    def wait_all_home(self, shards: int = MASTERS) -> None:
+        """Until each shard's preferred node leads it. Another may have won the first election, and would hand over under a test."""
+        for node in range(1, shards + 1):
+            self.wait_home(node)
+
+
+class ScriptedCluster(SlotcastCluster):
+    """For tests of scripts/cluster, which here starts and stops the nodes. So it has no `servers`."""
+
     def script(self, *words):
-        tls = ["--tls", self.certificates] if self.certificates else []
-        binary = ["--binary", self.binary] if self.binary else []
-        command = [ROOT / "scripts/cluster", *binary, "--data", self.data, "--base-port", str(self.base), f"--flags={self.flags}", *tls, *self.plain, *map(str, words)]
+        options = ["--binary", self.binary or current_build(), "--data", self.data, "--base-port", self.base, f"--flags={self.flags}"]
+        options += ["--tls", self.certificates] if self.certificates else []
+        options += [f"--{name}={self.base + offset}" for name, offset in self.offsets.items() if name != "tls-port"]
+        command = list(map(str, [ROOT / "scripts/cluster", *options, *words]))
         done = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=900)
         if done.returncode != 0:
             raise RuntimeError(f"scripts/cluster {' '.join(map(str, words))} failed:\n{done.stdout}")
@@ -183,115 +256,51 @@ Sentinel ports."""
         self.script("up")
         self.wait_serving()
 
-    def wait_all_home(self, shards: int = MASTERS) -> None:
-        """Until each shard's preferred node leads it. Another may have won the first election, and would hand over under a test."""
-        for node in range(1, shards + 1):
-            self.wait_home(node)
-
-    def kill(self, node):
-        self.script("kill", node)
-
-    def terminate(self, node):
-        self.script("stop", node)
-
-    def pause(self, node):
-        self.script("pause", node)
-
-    def resume(self, node):
-        self.script("resume", node)
-
-    def restart(self, node):
-        self.script("restart", node)
+    kill = functools.partialmethod(script, "kill")
+    terminate = functools.partialmethod(script, "stop")
+    pause = functools.partialmethod(script, "pause")
+    resume = functools.partialmethod(script, "resume")
+    restart = functools.partialmethod(script, "restart")
 
     def stop(self):
         try:
             self.script("down")
         finally:
-            shutil.rmtree(self.data, ignore_errors=True)
+            super().stop()
 
     def logs(self):
         return sorted(self.data.rglob("*.log"))
 
 
-class SingleNode:
-    """One server without a cluster, slotcast or Redis, for what lives on a single node. slotcast has been built already, by
-    the cluster before it."""
+class SingleNode(Server):
+    """One server without a cluster: "slotcast", or the system's "redis"."""
 
-    def __init__(self, against):
-        self.data, self.port = Path(tempfile.mkdtemp(prefix="slotcast-node-")), free_base_port(1)
-        built = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")) / "quick/slotcast"
-        binary = os.environ.get("SLOTCAST_BINARY", built) if against == "slotcast" else "redis-server"
-        self.words = [str(binary), "--port", str(self.port), "--dir", str(self.data), *(["--save", ""] if against == "redis" else [])]
-
-    def __enter__(self):
-        with (self.data / "node.log").open("w") as log:
-            self.process = subprocess.Popen(self.words, stdout=log, stderr=log)
-        wait_until("the node listens", self.answers, 20)
-        return self
-
-    def answers(self):
-        with Connection(self.port) as connection:
-            return connection.call("PING")
-
-    def __exit__(self, *_):
-        self.process.kill()
-        self.process.wait()
-        shutil.rmtree(self.data, ignore_errors=True)
+    def __init__(self, against, *flags):
+        if against == "slotcast":
+            super().__init__(current_build(), flags)
+        else:
+            super().__init__("redis-server", ["--save", "", *flags])
 
 
 class RedisCluster(Cluster):
     """Three masters with `replicas` each, Debian's redis-server (or another one like it): the behaviour clients were written for."""
 
+    # The slots as `redis-cli --cluster create` divides them.
+    RANGES = ((0, 5460), (5461, 10922), (10923, SLOTS - 1))
+
     def __init__(self, binary="redis-server", replicas=1):
         super().__init__((1 + replicas) * MASTERS)
-        self.binary, self.running = str(binary), {}
+        self.binary = binary
 
     def start(self):
+        flags = ["--save", "", "--cluster-enabled", "yes", "--cluster-node-timeout", 1500, "--repl-diskless-sync-delay", 0]
         for node in range(1, self.nodes + 1):
-            self.launch(node)
-        wait_until("redis-server listens", lambda: all(self.ask(n, "PING") for n in self.running), 10)
-        addresses = [f"127.0.0.1:{self.port(n)}" for n in self.running]
-        create = ["redis-cli", "--cluster", "create", *addresses, "--cluster-replicas", str(self.nodes // MASTERS - 1), "--cluster-yes"]
-        subprocess.run(create, check=True, stdout=subprocess.DEVNULL, timeout=60)
-        self.wait_serving(self.running.keys())
-        replicas = range(MASTERS + 1, self.nodes + 1)
-        synced = lambda: all(fields(self.ask(n, "INFO", "replication"))["master_link_status"] == "up" for n in replicas)
-        wait_until("replicas are in sync", synced, 20)
-
-    def launch(self, node):
-        folder = self.data / str(node)
-        folder.mkdir(exist_ok=True)
-        flags = {"port": self.port(node), "bind": "127.0.0.1", "dir": folder, "logfile": folder / "redis.log", "save": "",
-                 "cluster-enabled": "yes", "cluster-node-timeout": 1500, "repl-diskless-sync-delay": 0}
-        words = [str(w) for name, value in flags.items() for w in (f"--{name}", value)]
-        self.running[node] = subprocess.Popen([self.binary, *words], stdout=subprocess.DEVNULL)
-
-    def signal(self, node, which):
-        os.kill(self.running[node].pid, which)
-
-    def kill(self, node):
-        self.signal(node, signal.SIGKILL)
-        self.running[node].wait()
-
-    def terminate(self, node):
-        self.signal(node, signal.SIGTERM)
-        self.running[node].wait(timeout=20)
-
-    def pause(self, node):
-        self.signal(node, signal.SIGSTOP)
-
-    def resume(self, node):
-        self.signal(node, signal.SIGCONT)
-
-    def restart(self, node):
-        self.launch(node)
+            self.servers.append(Server(self.binary, flags, self.port(node)))
+        join_redis(self.servers, MASTERS, self.RANGES)
 
     def wait_home(self, node, timeout=45):
         """Redis leaves a returned master a replica; hand the slots back as an operator would."""
-        def is_synced_replica():
-            state = fields(self.ask(node, "INFO", "replication"))
-            return state["role"] == "slave" and state["master_link_status"] == "up"
-        wait_until(f"node {node} is a replica in sync", is_synced_replica, timeout)
+        wait_until(f"node {node} is a replica in sync", self.servers[node - 1].is_in_sync, timeout)
 
         def is_home():
             if fields(self.ask(node, "INFO", "replication"))["role"] == "slave":
@@ -300,13 +309,3 @@ class RedisCluster(Cluster):
             return self.owned_slots(node, self.port(node))
         wait_until(f"node {node} has its slots back", is_home, timeout)
         super().wait_home(node, timeout)
-
-    def stop(self):
-        for server in self.running.values():
-            if server.poll() is None:
-                server.kill()
-                server.wait()
-        shutil.rmtree(self.data, ignore_errors=True)
-
-    def logs(self):
-        return sorted(self.data.rglob("redis.log"))

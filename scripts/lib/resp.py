@@ -1,10 +1,48 @@
-"""A few lines of RESP2 over a socket: what the runner itself asks nodes, independent of every client under test."""
+"""RESP over a socket: what tests and benchmarks themselves ask servers, independent of every client under test."""
 
+import itertools
 import socket
+from contextlib import suppress
+
+# Requests of a pipeline that are sent before their replies are read.
+BATCH = 1000
+
+
+class Closed(ConnectionError):
+    """The other side has closed the connection before the end of a value."""
 
 
 class ReplyError(Exception):
     """An error reply of the server, text without the leading `-`."""
+
+
+def parse(reader, build=lambda kind, value: value):
+    """Reads one value of RESP2 or RESP3. `build` makes it and each element from the type's character and bytes, a list or None."""
+    line = reader.readline()
+    if not line.endswith(b"\r\n"):
+        raise Closed("the node closed the connection")
+    kind = chr(line[0])
+    rest = line[1:-2]
+    if kind in "+-:_#,(":
+        return build(kind, rest)
+    if kind not in "$=*~>%":
+        raise ConnectionError(f"not RESP: {line!r}")
+    length = int(rest)
+    if length == -1:
+        return build(kind, None)
+    if kind not in "$=":
+        return build(kind, [parse(reader, build) for _ in range(2 * length if kind == "%" else length)])
+    text = reader.read(length + 2)
+    if len(text) < length + 2:
+        raise Closed("the node closed the connection")
+    return build(kind, text[:-2])
+
+
+def read_requests(client):
+    """The words of each whole request that comes from a socket."""
+    with client.makefile("rb") as reader, suppress(Closed):
+        while True:
+            yield parse(reader)
 
 
 class Connection:
@@ -32,31 +70,41 @@ class Connection:
     def send(self, raw):
         self.socket.sendall(raw)
 
+    def pipeline(self, requests):
+        """The replies to any number of requests."""
+        replies = []
+        rest = iter(requests)
+        while batch := list(itertools.islice(rest, BATCH)):
+            self.send(b"".join(encode(*words) for words in batch))
+            replies += [self.read() for _ in batch]
+        return replies
+
     def read(self):
-        line = self.reader.readline()
-        if not line.endswith(b"\r\n"):
-            raise ConnectionError("the node closed the connection")
-        kind, rest = line[:1], line[1:-2].decode(errors="replace")
-        if kind == b"+":
-            return rest
-        if kind == b"-":
-            raise ReplyError(rest)
-        if kind == b":":
-            return int(rest)
-        if kind == b"$":
-            if rest == "-1":
-                return None
-            return self.reader.read(int(rest) + 2)[:-2].decode(errors="replace")
-        if kind == b"*":
-            return None if rest == "-1" else [self.element() for _ in range(int(rest))]
-        raise ConnectionError(f"not RESP2: {line!r}")
+        reply = self.element()
+        if isinstance(reply, ReplyError):
+            raise reply
+        return reply
 
     def element(self):
-        """An element of an array; errors inside (EXEC) are values, not exceptions."""
-        try:
-            return self.read()
-        except ReplyError as error:
-            return error
+        """Like `read`, but an error is a value, as it is inside an array (EXEC)."""
+        return parse(self.reader, self.build)
+
+    def build(self, kind, value):
+        """A subclass overrides this to get replies in another form, or in RESP3."""
+        if kind not in "$+:*-":
+            raise ConnectionError(f"not RESP2: {kind}{value!r}")
+        if value is None or kind == "*":
+            return value
+        if kind == ":":
+            return int(value)
+        text = value.decode(errors="replace")
+        return ReplyError(text) if kind == "-" else text
+
+
+def ask(port, *words, timeout=20.0):
+    """One command, on a connection of its own."""
+    with Connection(port, timeout=timeout) as connection:
+        return connection.call(*words)
 
 
 def encode(*words):

@@ -10,10 +10,10 @@ from django.core.cache.backends.redis import RedisCache
 from tap import equal, eventually, run, test
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[3] / "scripts/lib"))
-from clusters import SlotcastCluster
+from clusters import ScriptedCluster
 
 REMEDY = "CLUSTER ARRANGE SHARDS 1"
-cluster = SlotcastCluster(plain=True)
+cluster = ScriptedCluster(plain=True)
 URL = f"redis://127.0.0.1:{cluster.standalone_port(2)}"
 
 

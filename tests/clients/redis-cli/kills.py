@@ -12,7 +12,7 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[3] / "scripts/lib"))
 
-from clusters import SlotcastCluster, wait_until
+from clusters import ScriptedCluster, wait_until
 
 BATCH = 100
 LIMIT_S = 60
@@ -68,7 +68,7 @@ def kill_under_writes(cluster, victim, acknowledged):
 
 def main():
     acknowledged = []
-    with SlotcastCluster(plain=True) as cluster:
+    with ScriptedCluster(plain=True) as cluster:
         for victim in range(1, cluster.nodes + 1):
             cluster.wait_all_home()
             kill_under_writes(cluster, victim, acknowledged)

@@ -13,7 +13,7 @@ HERE = Path(__file__).resolve().parent
 sys.path[:0] = [str(HERE.parent / "programs"), str(HERE.parents[2] / "scripts/lib")]
 
 import tap  # noqa: E402
-from clusters import SLOTS, SlotcastCluster, wait_until  # noqa: E402
+from clusters import SLOTS, ScriptedCluster, wait_until  # noqa: E402
 from tap import equal  # noqa: E402
 
 CLI = os.environ.get("CLI", "redis-cli")
@@ -21,7 +21,7 @@ SLOTCAST = os.environ.get("SLOTCAST_BINARY", Path(os.environ.get("CARGO_TARGET_D
 KEYS = [f"key:{n}" for n in range(500)]
 NODES = (1, 2, 3)
 LIMIT_S = 60
-cluster = SlotcastCluster()
+cluster = ScriptedCluster()
 
 
 def test(body):
