@@ -11,6 +11,7 @@ pub mod glob;
 pub mod id;
 pub mod log_clock;
 pub mod metrics;
+pub mod platform;
 pub mod prefetch;
 pub mod quota;
 pub mod share;

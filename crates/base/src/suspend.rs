@@ -5,24 +5,18 @@ use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::time::Duration;
 
-use nix::time::{ClockId, clock_gettime};
 use tokio::time::Instant;
 
+use crate::platform::uptime;
+
 /// Less than this is noticed only when it has added up. A lease ends earlier than it must by more.
-const NOTICED: Duration = Duration::from_millis(2);
+pub(crate) const NOTICED: Duration = Duration::from_millis(2);
 
 static MACHINE: LazyLock<Suspensions> = LazyLock::new(|| {
     // In this order, so that a pause between the two is not taken for a suspension.
     let awake = std::time::Instant::now().into();
     Suspensions::new(awake, uptime())
 });
-
-/// Since the machine booted, suspended time included.
-#[inline]
-pub fn uptime() -> Duration {
-    // Linux has had this clock since 2.6.39.
-    clock_gettime(ClockId::CLOCK_BOOTTIME).map_or(Duration::ZERO, Duration::from)
-}
 
 /// Whether the machine may have been suspended since a moment. `now`: a moment ago.
 #[inline]

@@ -13,7 +13,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use tokio::time::{Sleep, sleep_until};
 
-use crate::suspend::uptime;
+use crate::platform::uptime;
 
 /// Unix time in milliseconds; deadlines (`expires_at`) are absolute values of it.
 pub type Millis = u64;
