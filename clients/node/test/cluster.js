@@ -1,58 +1,17 @@
-// Servers for tests, on ports and in folders of their own.
+// Clusters for tests. The tests of released packages import all their helpers from this file.
 import assert from "node:assert/strict";
-import { execFile, spawn } from "node:child_process";
-import { createSocket } from "node:dgram";
-import { once } from "node:events";
+import { execFile } from "node:child_process";
 import { mkdtempSync, readFileSync, rmSync } from "node:fs";
-import { connect, createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { setTimeout as sleep } from "node:timers/promises";
-import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
 import { Cluster, Redis } from "ioredis";
+import { eventually } from "./eventually.js";
+import { freePorts, ROOT, TLS_OFFSET } from "./servers.js";
 
-const ROOT = fileURLToPath(new URL("../../../", import.meta.url));
-const BINARY = process.env.SLOTCAST_BINARY ?? join(process.env.CARGO_TARGET_DIR ?? join(ROOT, "target"), "quick/slotcast");
-/** As scripts/cluster has it. */
-const TLS_OFFSET = 1_000;
-
-/** Polls until `condition()` gives something true, and gives it. */
-export async function eventually(condition, what, withinMs = 30_000) {
-  const end = performance.now() + withinMs;
-  for (;;) {
-    const found = await condition();
-    if (found) return found;
-    assert.ok(performance.now() < end, `not within ${withinMs} ms: ${what}`);
-    await sleep(10);
-  }
-}
-
-function isFree(port) {
-  return new Promise((resolve) => {
-    const probe = createServer().once("error", () => resolve(false));
-    probe.listen(port, "127.0.0.1", () => probe.close(() => resolve(true)));
-  });
-}
-
-/** Claims ten ports for as long as this process lives, as `claim` in scripts/lib/clusters.py does: by UDP on the first. */
-function claim(first) {
-  return new Promise((resolve) => {
-    const socket = createSocket("udp4").unref();
-    socket.once("error", () => socket.close(() => resolve(false)));
-    socket.bind(first, "127.0.0.1", () => resolve(true));
-  });
-}
-
-/** A port such that `count` from it on are free, and those of TLS and the bus (+ 10,000). Below the ephemeral range. */
-export async function freePorts(count) {
-  for (;;) {
-    const base = 11_000 + 10 * Math.floor(Math.random() * 900);
-    if (!(await Promise.all([base, base + TLS_OFFSET, base + 10_000].map(claim))).every(Boolean)) continue;
-    const ports = Array.from({ length: count }, (_, n) => [base + n, base + n + TLS_OFFSET, base + n + 10_000]).flat();
-    if ((await Promise.all(ports.map(isFree))).every(Boolean)) return base;
-  }
-}
+export { eventually, freePorts };
+export { startLine } from "./proxy.js";
+export { startNode } from "./servers.js";
 
 /** Leaves certificates for nodes in a folder, and gives those for a client. */
 async function certify(folder) {
@@ -119,55 +78,4 @@ export async function startCluster({ speaksTls = false, flags = "", shards = 3, 
     if (isLimited) await limit(0);
   };
   return { port, securePort: port + TLS_OFFSET, tls, run, limit, mend, allLead: () => allLead(port), stop };
-}
-
-function listens(port) {
-  return new Promise((resolve) => {
-    const socket = connect(port, "127.0.0.1", () => socket.end(() => resolve(true)));
-    socket.on("error", () => resolve(false));
-  });
-}
-
-/** One node without a cluster. */
-export async function startNode() {
-  const folder = mkdtempSync(join(tmpdir(), "slotcast-near-"));
-  const port = await freePorts(1);
-  const node = spawn(BINARY, ["--port", String(port), "--dir", folder], { stdio: "ignore" });
-  const ended = new Promise((resolve) => node.once("exit", resolve));
-  const stop = async () => {
-    node.kill("SIGKILL");
-    await ended;
-    rmSync(folder, { recursive: true, force: true });
-  };
-  await eventually(() => listens(port), "the node listens");
-  return { port, stop };
-}
-
-/** A way to a port that can fail. `lead(port)`: it goes there from now on; `cut()`: nowhere; `hush()`: what is open says no more. */
-export async function startLine(target) {
-  const sockets = new Set();
-  let isFrozen = false;
-  const server = createServer({ noDelay: true }, (near) => {
-    if (!target) return near.destroy();
-    if (isFrozen) return sockets.add(near.on("error", () => {}));
-    const far = connect({ port: target, host: "127.0.0.1", noDelay: true });
-    for (const [from, to] of [[near, far], [far, near]]) {
-      sockets.add(from);
-      from.on("error", () => {}).on("close", () => to.destroy()).pipe(to);
-    }
-  });
-  await once(server.listen(0, "127.0.0.1").unref(), "listening");
-  const lead = (port) => {
-    target = port;
-    isFrozen = false;
-    for (const socket of sockets) socket.destroy();
-    sockets.clear();
-  };
-  const hush = () => sockets.forEach((socket) => socket.unpipe());
-  /** New connections say nothing either. */
-  const freeze = () => {
-    isFrozen = true;
-    hush();
-  };
-  return { port: server.address().port, freeze, lead, cut: () => lead(undefined), hush };
 }

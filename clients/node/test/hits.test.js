@@ -1,12 +1,10 @@
 // Hit reports: what is read only in this process stays in a full cluster.
 import assert from "node:assert/strict";
-import { once } from "node:events";
-import { connect as connectTo, createServer } from "node:net";
 import { test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Cluster } from "ioredis";
 import { KeyvSlotcast } from "../src/keyv.js";
-import { eventually, startCluster, startNode } from "./cluster.js";
+import { eventually, startCluster, startLine, startNode } from "./cluster.js";
 import { become, behindLine, cacheOver, clientAt, during, heard } from "./setup.js";
 
 const FILLER = "x".repeat(2_000);
@@ -94,14 +92,12 @@ test("hits in an outage are not sent later, and reports go on after it", async (
 test("a report that was lost with its connection is not sent on the next", async (t) => {
   const { port, admin } = await single(t);
   let reports = 0;
-  const proxy = createServer((near) => {
-    const far = connectTo(port, "127.0.0.1");
-    near.on("data", (bytes) => bytes.includes("touch") && ++reports === 1 && near.destroy());
-    for (const [from, to] of [[near, far], [far, near]]) from.on("error", () => {}).on("close", () => to.destroy()).pipe(to);
-  });
-  t.after(() => void proxy.close());
-  await once(proxy.listen(0, "127.0.0.1"), "listening");
-  const cache = cacheOver(t, clientAt(t, proxy.address().port));
+  const onRequest = (bytes, far, near) => {
+    if (bytes.includes("touch") && ++reports === 1) near.destroy();
+    far.write(bytes);
+  };
+  const line = await startLine(port, { onRequest });
+  const cache = cacheOver(t, clientAt(t, line.port));
   const changed = heard(cache, "changed");
   // One hit makes one report, which a busy machine may drop.
   let key = 0;

@@ -1,14 +1,12 @@
 // Writes that the network delivers late or the client sends twice, and own writes that might pass for another's. Against one node.
 import assert from "node:assert/strict";
-import { once } from "node:events";
 import { readFileSync } from "node:fs";
-import { connect, createServer } from "node:net";
 import { after, before, test } from "node:test";
 import { Command, Redis } from "ioredis";
 import { FENCE, FencedWrite } from "../src/fence.js";
 import { Recovery } from "../src/recovery.js";
 import { within } from "../src/within.js";
-import { eventually, startNode } from "./cluster.js";
+import { eventually, startLine, startNode } from "./cluster.js";
 import { become, behindLine, cacheOver, clientAt, heldLoader } from "./setup.js";
 
 /** For those who wait for a write to fail. */
@@ -27,41 +25,28 @@ const settled = (cache) => eventually(() => cache.stats().waiting === 0, "nothin
  * function that delivers the request. `deafen` stops the invalidation log until then.
  */
 async function behindRelay(t, options, clientOptions) {
-  const [nears, fars] = [new Set(), new Set()];
-  let [wanted, isCut, isDeaf, unheard] = [undefined, false, false, false];
+  let [wanted, isDeaf, unheard] = [undefined, false, false];
   let hasSentDeadline = false;
-  const cut = () => {
-    isCut = true;
-    for (const near of nears) near.destroy();
-  };
-  const server = createServer({ noDelay: true }, (near) => {
-    if (isCut) return near.destroy();
-    const far = connect({ port: node.port, host: "127.0.0.1", noDelay: true });
-    nears.add(near.on("error", () => {}));
-    fars.add(far.on("error", () => {}).on("data", (bytes) => near.write(bytes)));
-    near.on("data", (bytes) => {
-      hasSentDeadline ||= TIMED.test(bytes);
-      if (isDeaf && bytes.includes("xrange")) return void (unheard = true);
-      if (!wanted?.pattern.test(bytes)) return void far.write(bytes);
-      wanted.resolve(async () => {
-        let replies = "";
-        far.on("data", (more) => (replies += more)).write(Buffer.concat([bytes, Buffer.from("ECHO delivered\r\n")]));
-        await eventually(() => replies.includes("delivered"), "the request is answered");
-      });
-      wanted = undefined;
-      cut();
+  const onRequest = (bytes, far) => {
+    hasSentDeadline ||= TIMED.test(bytes);
+    if (isDeaf && bytes.includes("xrange")) return void (unheard = true);
+    if (!wanted?.pattern.test(bytes)) return void far.write(bytes);
+    wanted.resolve(async () => {
+      let replies = "";
+      far.on("data", (more) => (replies += more)).write(Buffer.concat([bytes, Buffer.from("ECHO delivered\r\n")]));
+      await eventually(() => replies.includes("delivered"), "the request is answered");
     });
-  });
-  t.after(() => {
-    server.close();
-    for (const socket of [...nears, ...fars]) socket.destroy();
-  });
-  await once(server.listen(0, "127.0.0.1"), "listening");
-  const client = clientAt(t, server.address().port, { maxRetriesPerRequest: null, ...clientOptions });
+    wanted = undefined;
+    cut();
+  };
+  const { port, cut, lead, close } = await startLine(node.port, { onRequest, keepsFar: true });
+  t.after(close);
+  const client = clientAt(t, port, { maxRetriesPerRequest: null, ...clientOptions });
   const cache = cacheOver(t, client, options);
   await become(cache, "unused", undefined);
   const mend = () => {
-    isCut = isDeaf = false;
+    isDeaf = false;
+    lead(node.port);
     return eventually(() => cache.get(`${Math.random()}`).then(() => true, () => false), "the cache is back");
   };
   const deafen = () => {

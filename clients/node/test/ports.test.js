@@ -1,10 +1,8 @@
 // Every way in, where each node holds one shard of three.
 import assert from "node:assert/strict";
-import { once } from "node:events";
-import { connect, createServer } from "node:net";
 import { after, before, test } from "node:test";
 import { Cluster, Redis } from "ioredis";
-import { eventually, freePorts, startCluster } from "./cluster.js";
+import { eventually, freePorts, startCluster, startLine } from "./cluster.js";
 import { become, cacheOver, clientAt, during, heard } from "./setup.js";
 
 const host = "127.0.0.1";
@@ -24,16 +22,7 @@ before(async () => (cluster = await startWith(["standalone", "tls-standalone", "
 after(() => cluster?.stop());
 
 /** A port that leads each connection to the next node's standalone port. */
-async function balancer(t, first) {
-  let turn = 0;
-  const server = createServer({ noDelay: true }, (near) => {
-    const far = connect({ port: first + (turn++ % 3), host, noDelay: true });
-    for (const [from, to] of [[near, far], [far, near]]) from.on("error", () => {}).on("close", () => to.destroy()).pipe(to);
-  });
-  t.after(() => void server.close());
-  await once(server.listen(0, host), "listening");
-  return server.address().port;
-}
+const balancer = async (first) => (await startLine([first, first + 1, first + 2])).port;
 
 async function follows(cache, writer, name, value) {
   await Promise.all(TAGS.map((tag) => writer.set(tag + name, value).then(() => become(cache, tag + name, value))));
@@ -56,7 +45,7 @@ async function loadsAndWrites(cache, name) {
 const WAYS = {
   "a standalone port": (t) => clientAt(t, cluster.ports.standalone),
   "a standalone port with TLS": (t) => clientAt(t, cluster.ports["tls-standalone"] + 1, { tls: cluster.tls }),
-  "a load balancer": async (t) => clientAt(t, await balancer(t, cluster.ports.standalone)),
+  "a load balancer": async (t) => clientAt(t, await balancer(cluster.ports.standalone)),
   "a Sentinel": (t) => during(t, new Redis({ name: "mymaster", sentinels: [{ host, port: cluster.ports.sentinel }] })),
   "a replica port": (t) => during(t, new Cluster([{ host, port: cluster.ports.replica }], { scaleReads: "slave" })),
 };
@@ -111,7 +100,7 @@ test("a shard that is silent ends its own hits, and no others", async (t) => {
 
 test("hits go on while replicas come and go", async (t) => {
   const writer = clientAt(t, cluster.ports.standalone);
-  const cache = cacheOver(t, clientAt(t, await balancer(t, cluster.ports.standalone)));
+  const cache = cacheOver(t, clientAt(t, await balancer(cluster.ports.standalone)));
   const errors = heard(cache, "error");
   let value = 0;
   for (const replicas of [3, 1]) {

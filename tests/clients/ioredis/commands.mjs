@@ -1,23 +1,14 @@
 // usage: node commands.mjs 5|6    (CLUSTER_NODE=host:port)
 // What an application does with ioredis on a cluster; prints one line a test (TAP), exits 1 if one failed.
 import assert from "node:assert/strict";
-import { setTimeout as sleep } from "node:timers/promises";
 import { connect, load, security, startNode } from "./client.mjs";
+import { eventually } from "../../../clients/node/test/eventually.js";
 
 const ioredis = await load(process.argv[2]);
 const cluster = connect(ioredis);
 const DEADLINE_MS = 15_000;
 const tests = [];
 const test = (name, body) => tests.push({ name, body });
-
-/** Polls until `condition()` holds; for what a server does in its own time (expiry, topology). */
-async function eventually(condition, what, withinMs = 15_000) {
-  const end = Date.now() + withinMs;
-  while (!(await condition())) {
-    assert.ok(Date.now() < end, `not within ${withinMs} ms: ${what}`);
-    await sleep(20);
-  }
-}
 
 async function eachMaster(body) {
   return Promise.all(cluster.nodes("master").map(body));
@@ -155,7 +146,7 @@ test("a key is gone after its deadline", async () => {
   await cluster.set("brief", "v", "PX", 100_000);
   assert.equal(await cluster.get("brief"), "v");
   assert.equal(await cluster.pexpire("brief", 60), 1);
-  await eventually(async () => (await cluster.get("brief")) === null, "expired");
+  await eventually(async () => (await cluster.get("brief")) === null, "expired", 15_000);
   assert.equal(await cluster.ttl("brief"), -2);
   assert.equal(await cluster.set("brief", "again", "NX"), "OK");
 });

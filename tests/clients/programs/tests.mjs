@@ -2,6 +2,7 @@
 import assert from "node:assert/strict";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Cluster, Redis } from "ioredis";
+import { eventually as poll } from "../../../clients/node/test/eventually.js";
 
 /** A single node (NODE=host:port), or a cluster that has this one (CLUSTER_NODE=host:port). */
 export function connect() {
@@ -15,14 +16,7 @@ const DEADLINE_MS = 30_000;
 const tests = [];
 export const test = (name, body) => tests.push({ name, body });
 
-/** Polls until `condition()` holds. */
-export async function eventually(condition, what, withinMs = 45_000) {
-  const end = Date.now() + withinMs;
-  while (!(await condition())) {
-    assert.ok(Date.now() < end, `not within ${withinMs} ms: ${what}`);
-    await sleep(20);
-  }
-}
+export const eventually = (condition, what, withinMs = 45_000) => poll(condition, what, withinMs, EVERY_MS);
 
 const EVERY_MS = 20;
 const NOTABLE_MS = 100;

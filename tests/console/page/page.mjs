@@ -1,42 +1,25 @@
 // usage: node page.mjs     (SLOTCAST_BINARY: the server; CHROMIUM: the browser, default `chromium` on PATH)
 // The console of three real nodes in a browser, behind a password: through an import, a move of slots, a kill and a restart.
 import assert from "node:assert/strict";
-import { execFile, spawn } from "node:child_process";
-import { createSocket } from "node:dgram";
+import { execFile } from "node:child_process";
 import { once } from "node:events";
 import { mkdtempSync, rmSync } from "node:fs";
 import { connect } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { setTimeout as sleep } from "node:timers/promises";
 import { promisify } from "node:util";
+import { eventually } from "../../../clients/node/test/eventually.js";
+import { freePorts, spawnNode } from "../../../clients/node/test/servers.js";
 import { launch } from "./browser.mjs";
 
 const PATIENCE_MS = 60_000;
 const PASSWORD = "console-test";
 const MARKUP = "<img src=x onerror=alert(1)>";
 
-/** Ten ports and their bus ports, claimed as in crates/testkit/src/ports.rs. Gives the first. */
-async function claimPorts() {
-  const holds = (port) => new Promise((answer) => {
-    const socket = createSocket("udp4").once("error", () => answer(false)).unref();
-    socket.bind(port, "127.0.0.1", () => answer(true));
-  });
-  const isUnused = (port) => new Promise((answer) => {
-    const socket = connect(port, "127.0.0.1", () => answer(!socket.destroy())).once("error", () => answer(true));
-  });
-  for (let first = 11_000; first < 20_000; first += 10) {
-    if (!(await holds(first)) || !(await holds(first + 10_000))) continue;
-    const ports = [first, first + 10_000].flatMap((base) => Array.from({ length: 10 }, (_, n) => base + n));
-    if ((await Promise.all(ports.map(isUnused))).every(Boolean)) return first;
-  }
-  throw new Error("no free ports");
-}
-
-const first = await claimPorts();
+const first = await freePorts(6);
 const folder = mkdtempSync(join(tmpdir(), "slotcast-console-"));
 const address = (node) => `127.0.0.1:${first + node}`;
-const nodes = [0, 1, 2].map(start);
+const killers = [0, 1, 2].map(start);
 let passed = 0;
 
 function start(node) {
@@ -45,15 +28,10 @@ function start(node) {
     "cluster-enabled": "yes", "cluster-seeds": [0, 1, 2].map(address), "cluster-replace-after": 3600, loglevel: "warning",
     "availability-zone": `west-${node}`,
   };
-  const words = Object.entries(flags).flatMap(([flag, value]) => [`--${flag}`, ...[value].flat().map(String)]);
-  const child = spawn(process.env.SLOTCAST_BINARY ?? "slotcast", words, { stdio: ["ignore", "ignore", "inherit"] });
-  return { child, ended: once(child, "exit") };
+  return spawnNode(flags, "inherit");
 }
 
-async function kill(node) {
-  nodes[node].child.kill("SIGKILL");
-  await nodes[node].ended;
-}
+const kill = (node) => killers[node]();
 
 async function ask(node, ...words) {
   const env = { ...process.env, REDISCLI_AUTH: PASSWORD };
@@ -63,15 +41,9 @@ async function ask(node, ...words) {
 
 /** Tries again while it throws or gives something false. */
 async function until(what, attempt) {
-  const deadline = Date.now() + PATIENCE_MS;
-  for (let failure; ; await sleep(100)) {
-    try {
-      if (await attempt()) return;
-    } catch (error) {
-      failure = error;
-    }
-    if (Date.now() > deadline) throw new Error(`never: ${what}`, { cause: failure });
-  }
+  let failure;
+  const holds = () => Promise.resolve().then(attempt).catch((error) => void (failure = error));
+  await eventually(holds, what, PATIENCE_MS, 100).catch((late) => Promise.reject(Object.assign(late, { cause: failure })));
 }
 
 function ok(what) {
@@ -141,7 +113,7 @@ async function followsCluster(page) {
   await until("the others lead", async () => (await page.locator(".node:not(.lost) .leader").count()) === 3);
   ok("after a kill it says what to do, and the other nodes lead all shards");
 
-  nodes[2] = start(2);
+  killers[2] = start(2);
   await page.locator("#health.good").waitFor();
   await card(2).locator(".follower .standing", { hasText: "lag 0" }).first().waitFor();
   ok("after the restart all is good again");
