@@ -1,14 +1,12 @@
 """Redis 8 and Valkey 9 from conda-forge, installed below `target` on first use. Both are built with jemalloc."""
 
 import contextlib
-import os
 import shutil
 import subprocess
 from pathlib import Path
 
-from clusters import ROOT
+from clusters import TARGET
 
-TARGET = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")).resolve()
 REDIS_8 = TARGET / "redis8/bin/redis-server"
 # The Valkey from PyPI uses libc's allocator, and so cannot defragment.
 VALKEY_9 = TARGET / "valkey9/bin/valkey-server"

@@ -4,21 +4,14 @@ from typing import Any
 
 from contents import READS
 from harness import PATIENCE_S, Server, Side, SlotcastCluster, undisturbed
-from resp import Connection, ReplyError, encode
+from resp import Connection, ReplyError
 
 
 class Exact(Connection):
     """Gives bulk strings as bytes."""
 
-    def read(self) -> Any:
-        if self.reader.peek(1)[:1] != b"$":
-            return super().read()
-        length = int(self.reader.readline()[1:])
-        return None if length < 0 else self.reader.read(length + 2)[:-2]
-
-    def pipeline(self, requests: list[list[object]]) -> list[Any]:
-        self.send(b"".join(encode(*words) for words in requests))
-        return [self.read() for _ in requests]
+    def build(self, kind: str, value: Any) -> Any:
+        return value if kind == "$" else super().build(kind, value)
 
 
 def dump(server: Server, *words: object) -> bytes:

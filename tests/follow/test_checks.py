@@ -1,10 +1,9 @@
 """The checks before an import: each refusal names its cause and remedy, and neither side is changed."""
 
 import re
-import socketserver
-import threading
 
 from harness import HOST, Redis, RedisCluster, Server, Slotcast, SlotcastCluster, caught_up, follow, new_port, slotcast, wait
+from proxy import mock
 from resp import encode
 
 
@@ -12,16 +11,7 @@ def earlier_release(**facts: object) -> str:
     """The URL of a mock that has INFO with these facts, and no other command."""
     report = "".join(f"{name}:{value}\r\n" for name, value in {"redis_mode": "standalone", **facts}.items())
     replies = {b"INFO": encode(report).removeprefix(b"*1\r\n"), b"CLUSTER": b"-ERR This instance has cluster support disabled\r\n"}
-
-    class Session(socketserver.StreamRequestHandler):
-        def handle(self) -> None:
-            while head := self.rfile.readline():
-                lines = [self.rfile.readline().strip() for _ in range(2 * int(head[1:]))]
-                self.wfile.write(replies.get(lines[1], b"-ERR unknown command\r\n"))
-
-    server = socketserver.ThreadingTCPServer((HOST, 0), Session)
-    threading.Thread(target=server.serve_forever, daemon=True).start()
-    return f"{HOST}:{server.server_address[1]}"
+    return mock(lambda words: replies.get(words[0], b"-ERR unknown command\r\n"))
 
 
 def traces(source: Server) -> list[object]:

@@ -1,18 +1,16 @@
 """JSON documents and Bloom filters. The real servers here lack the modules, so the files and the stream are built from the formats."""
 
-import contextlib
 import json
 import math
-import socketserver
 import string
 import struct
 import tempfile
-import threading
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
 from harness import HOST, Redis, Side, Slotcast, SlotcastCluster, follow, slotcast
+from proxy import mock
 from resp import ReplyError, encode
 from test_formats import NO_CHECKSUM, file, key, length, strings
 
@@ -97,17 +95,7 @@ def mock_source(
         **{f"TYPE {name}": reply(kind) for name, kind in types.items()},
         "": b"-ERR unknown command\r\n",
     }
-
-    class Client(socketserver.StreamRequestHandler):
-        def handle(self) -> None:
-            with contextlib.suppress(OSError):
-                while count := self.rfile.readline()[1:]:
-                    request = " ".join([self.rfile.readline().decode().strip() for _ in range(2 * int(count))][1::2])
-                    self.wfile.write(next(answer for start, answer in answers.items() if request.startswith(start)))
-
-    server = socketserver.ThreadingTCPServer((HOST, 0), Client)
-    threading.Thread(target=server.serve_forever, daemon=True).start()
-    return f"redis://{HOST}:{server.server_address[1]}"
+    return "redis://" + mock(lambda words: next(sent for start, sent in answers.items() if b" ".join(words).decode().startswith(start)))
 
 
 def test_a_source_with_modules_is_followed_into_several_shards() -> None:

@@ -1,42 +1,31 @@
 """What a move costs its source. Each test provokes a message, runs the commands in it, and completes the move."""
 
-import contextlib
 import re
-import socket
-import threading
 from collections.abc import Callable
+
+import pytest
 
 from harness import HOST, Redis, Server, Slotcast, caught_up, follow, replicated, wait
 from moves import advised, assert_unharmed, churn, cut_over, fill, following, leave_free, obey, settings
-from resp import encode
+from proxy import Link, Proxy
+from resp import encode, parse
 
 
 def with_report(server: Server, change: Callable[[bytes], bytes]) -> str:
     """The URL of a proxy that changes the replies to INFO. It is enough for --check."""
-    listener = socket.create_server((HOST, 0))
 
-    def pass_requests(client: socket.socket, upstream: socket.socket) -> None:
-        with contextlib.suppress(OSError):
-            while data := client.recv(1 << 16):
-                upstream.sendall(data)
+    class Reporter(Proxy):
+        def pass_replies(self, link: Link) -> None:
+            with link.server.makefile("rb") as replies:
+                while kind := replies.peek(1)[:1]:
+                    if kind != b"$":
+                        link.client.sendall(replies.readline())
+                    elif (text := parse(replies)) is None:
+                        link.client.sendall(b"$-1\r\n")
+                    else:
+                        link.client.sendall(encode(change(text) if text.startswith(b"# Server") else text).removeprefix(b"*1\r\n"))
 
-    def pass_replies(client: socket.socket, upstream: socket.socket) -> None:
-        replies = upstream.makefile("rb")
-        with contextlib.suppress(OSError):
-            while line := replies.readline():
-                if re.match(rb"\$\d", line):
-                    text = replies.read(int(line[1:]) + 2)[:-2]
-                    line = encode(change(text) if text.startswith(b"# Server") else text).removeprefix(b"*1\r\n")
-                client.sendall(line)
-
-    def accept() -> None:
-        while True:
-            ends = listener.accept()[0], socket.create_connection((HOST, server.port))
-            for direction in (pass_requests, pass_replies):
-                threading.Thread(target=direction, args=ends, daemon=True).start()
-
-    threading.Thread(target=accept, daemon=True).start()
-    return f"{HOST}:{listener.getsockname()[1]}"
+    return Reporter(server.port).address
 
 
 def backlog_is_raised_and_put_back(kind: str, policy: str) -> None:
@@ -82,7 +71,8 @@ def test_a_backlog_that_would_fill_the_source_is_not_created() -> None:
     oversized_backlog_is_refused("valkey", "noeviction", 600)
 
 
-def long_test_backlogs_of_each_kind_and_policy() -> None:
+@pytest.mark.long
+def test_backlogs_of_each_kind_and_policy() -> None:
     for kind, policy in [("redis7", "volatile-lru"), ("redis8", "noeviction"), ("valkey", "allkeys-lfu")]:
         backlog_is_raised_and_put_back(kind, policy)
         for free_kb in (600, 6000):
@@ -155,7 +145,8 @@ def test_the_checks_price_the_disk_and_the_output_limit() -> None:
     assert source.info()["sync_full"] == "1" and not (source.folder / "dump.rdb").exists()
 
 
-def long_test_copies_that_the_disk_refuses_name_the_way_around_it() -> None:
+@pytest.mark.long
+def test_copies_that_the_disk_refuses_name_the_way_around_it() -> None:
     source, target = Redis("redis7", "--repl-diskless-sync", "no"), Slotcast()
     fill(source, 1)
     (source.folder / "dump.rdb").mkdir()

@@ -155,12 +155,12 @@ class Backend(Case):
         cache = self.backend(f"{first.url}, {second.url}")
         self.assertIs(self.backend([first.url, second.url]).near_cache, cache.near_cache)
         cache.set("a", 1)
-        first.go_down()
+        first.cut()
         self.assertEqual(cache.incr("a"), 2)
 
     def test_calls_fail_when_no_node_answers(self):
         balancer = self.entered(Balancer(self.port))
-        balancer.go_down()
+        balancer.cut()
         cache = self.backend(balancer.url, timeout=0.1)
         for method in (cache.get, cache.set, cache.add, cache.incr):
             self.assertRaises(UnavailableError, method, "a", 1)

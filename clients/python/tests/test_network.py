@@ -31,7 +31,7 @@ class Threads(Case):
         for key in (self.key, changed):
             self.other.set(key, 1)
             self.wait_near(cache, key, 1)
-        self.balancer.go_down()
+        self.balancer.cut()
         self.other.set(changed, 2)
         self.assertRaises(UnavailableError, cache.get, self.key + "new")
         self.assertIsNone(cache.peek(changed))
@@ -41,7 +41,7 @@ class Threads(Case):
         with self.assertRaises(UnavailableError) as caught:
             cache.delete(self.key + "new")
         self.assertNotIsInstance(caught.exception, UncertainError)
-        self.balancer.is_down = False
+        self.balancer.mend()
         eventually("the unchanged key hits without a fetch", lambda: cache.peek(self.key))
         self.assertEqual(cache.get(changed), 2)
 

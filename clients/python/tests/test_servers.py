@@ -9,13 +9,16 @@ from slotcast_near_cache import ConfigurationError, RefusedError
 import certificates
 from clusters import SingleNode
 from fixtures import Blocking, Case, eventually, until_exit, url
+from loopback import new_port
 
 
 @functools.cache
 def tls_node():
-    node = SingleNode("slotcast")
-    node.words += map(str, ["--tls-port", node.port + 1000, *certificates.flags(certificates.make(node.data))])
-    return until_exit(node)
+    node = until_exit(SingleNode("slotcast"))
+    node.tls_port = new_port()
+    node.words += ["--tls-port", node.tls_port, *certificates.flags(certificates.make(node.folder))]
+    node.restart()
+    return node
 
 
 class Threads(Case):
@@ -40,8 +43,8 @@ class Threads(Case):
 
     def test_tls_with_a_user_in_the_url(self):
         self.user("~* +@all")
-        folder = tls_node().data
-        address = f"rediss://{self.key}:secret@127.0.0.1:{self.port + 1000}/0"
+        folder = tls_node().folder
+        address = f"rediss://{self.key}:secret@127.0.0.1:{tls_node().tls_port}/0"
         options = {"ssl_certfile": str(folder / "node.crt"), "ssl_keyfile": str(folder / "node.key")}
         self.check_works(self.cache(address, ssl_ca_certs=str(folder / "ca.crt"), **options))
         self.check_refused(self.cache(address, **options), "certificate")
