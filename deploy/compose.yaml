@@ -2,6 +2,8 @@
 #
 # The host reaches the standalone ports at 7101 to 7103, and the consoles at 9121 to 9123. Containers on this project's network
 # reach node1, node2 and node3: plain clients at port 6379, cluster clients at 7000.
+#
+# A full node evicts any key. For job queues, locks or sessions, put SLOTCAST_MAXMEMORY_POLICY=noeviction into .env.
 name: slotcast
 
 x-node: &node
@@ -30,7 +32,7 @@ services:
     command: >-
       --cluster-announce-ip node1 --cluster-enabled yes --cluster-seeds node1:7000 node2:7000 node3:7000
       --cluster-shards ${SLOTCAST_SHARDS:-0} --port 7000 --standalone-port 6379
-      --maxmemory ${SLOTCAST_MAXMEMORY:-70%} --maxmemory-policy allkeys-adaptive
+      --maxmemory ${SLOTCAST_MAXMEMORY:-70%} --maxmemory-policy ${SLOTCAST_MAXMEMORY_POLICY:-allkeys-adaptive}
     ports: ["127.0.0.1:7101:6379", "127.0.0.1:9121:9121"]
     volumes: ["node1:/data"]
 
@@ -39,7 +41,7 @@ services:
     command: >-
       --cluster-announce-ip node2 --cluster-enabled yes --cluster-seeds node1:7000 node2:7000 node3:7000
       --cluster-shards ${SLOTCAST_SHARDS:-0} --port 7000 --standalone-port 6379
-      --maxmemory ${SLOTCAST_MAXMEMORY:-70%} --maxmemory-policy allkeys-adaptive
+      --maxmemory ${SLOTCAST_MAXMEMORY:-70%} --maxmemory-policy ${SLOTCAST_MAXMEMORY_POLICY:-allkeys-adaptive}
     ports: ["127.0.0.1:7102:6379", "127.0.0.1:9122:9121"]
     volumes: ["node2:/data"]
 
@@ -48,7 +50,7 @@ services:
     command: >-
       --cluster-announce-ip node3 --cluster-enabled yes --cluster-seeds node1:7000 node2:7000 node3:7000
       --cluster-shards ${SLOTCAST_SHARDS:-0} --port 7000 --standalone-port 6379
-      --maxmemory ${SLOTCAST_MAXMEMORY:-70%} --maxmemory-policy allkeys-adaptive
+      --maxmemory ${SLOTCAST_MAXMEMORY:-70%} --maxmemory-policy ${SLOTCAST_MAXMEMORY_POLICY:-allkeys-adaptive}
     ports: ["127.0.0.1:7103:6379", "127.0.0.1:9123:9121"]
     volumes: ["node3:/data"]
 

@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import shlex
 import shutil
 from pathlib import Path
@@ -123,12 +124,22 @@ def image(network: Network) -> None:
     container.terminate()
 
 
+def settings_for_queues() -> dict[str, str]:
+    advice = (ROOT / "docs/reference/install.md").read_text().partition("BullMQ need")[2].partition("\n\n")[0]
+    return dict(re.findall(r"`(SLOTCAST_\w+)=(\w+)`", advice))
+
+
 def compose(network: Network) -> None:
     expect_refusal(attempt(*COMPOSE, env=os.environ | {"SLOTCAST_PASSWORD": ""}), "SLOTCAST_PASSWORD")
-    services = json.loads(run(*COMPOSE, env=os.environ | {"SLOTCAST_PASSWORD": "secret"}))["services"]
+    environment = os.environ | {"SLOTCAST_PASSWORD": "secret"}
+    for service in json.loads(run(*COMPOSE, env=environment | settings_for_queues()))["services"].values():
+        flags = " ".join(service["command"])
+        expect("--cluster-shards 1 " in flags and flags.endswith("policy noeviction"), f"the advice for queues keeps their jobs: {flags}")
+    services = json.loads(run(*COMPOSE, env=environment))["services"]
     containers, commands = {}, {}
     for name, service in services.items():
         expect(service["image"] == f"slotcast:{version()}" and service["read_only"], f"{name} has this version, read-only")
+        expect(service["command"][-2:] == ["--maxmemory-policy", "allkeys-adaptive"], f"{name} is a cache by default")
         container = containers[name] = Container(network, int(service["mem_limit"]))
         container.environment |= service["environment"]
         for volume in service["volumes"]:

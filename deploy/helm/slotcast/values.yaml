@@ -35,6 +35,7 @@ resources:
 # The part of resources.limits.memory that keys and values may take.
 # 0: 70, or less in a pod below 1Gi, where the memory that every node needs weighs more, or if persistence.size is too small.
 maxmemoryPercent: 0
+# The default evicts any key from a full pod. Job queues, locks and sessions need noeviction.
 maxmemoryPolicy: allkeys-adaptive
 
 # Further lines of the configuration file. They end up in a ConfigMap, so put no passwords here.
