@@ -357,7 +357,7 @@ pub static DIRECTIVES: &[Directive] = &[
     startup("cluster-heartbeat-interval", Agreed, "50", Field::Millis(|s| &mut s.cluster_heartbeat_interval, 5, MINUTE_MS),
         "Milliseconds between the heartbeats of a shard's leader."),
     startup("cluster-election-timeout", Agreed, "200", Field::Millis(|s| &mut s.cluster_election_timeout, 10, MINUTE_MS),
-        "Followers elect a new leader after a silence of once to twice this. A failover takes three to four times this, or \
+        "Followers elect a new leader after a silence of once to twice this. A failover takes two to four times this, or \
          twice this if the leader's process has died. At least twice cluster-heartbeat-interval."),
     startup("cluster-replace-after", Agreed, "15", Field::Seconds(|s| &mut s.cluster_replace_after, 1, INT_MAX),
         "How long a node must be silent before its replicas go to an empty node that joins, or to the others if there are more \
