@@ -262,8 +262,14 @@ impl Shard {
     }
 
     /// Whether a node has a copy that no other one has taken over from, as far as is published.
+    ///
+    /// Before the first leader only founders have data. A replica that the planner has assigned since is empty.
     pub fn counts_on(&self, node: NodeId) -> bool {
-        self.member_on(node).is_some() && self.leadership.is_none_or(|leadership| leadership.node == node)
+        let has_data = match self.leadership {
+            Some(leadership) => leadership.node == node,
+            None => self.founders.values().any(|founder| founder.node == node),
+        };
+        has_data && self.member_on(node).is_some()
     }
 
     /// Whether a node's copy votes, and so may lead.

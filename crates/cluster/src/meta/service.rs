@@ -169,6 +169,11 @@ impl Desk {
         let (Some(group), Phase::Member(cluster)) = (identity.leading_group(), phase) else {
             return Answer::NotLeader(identity.leader());
         };
+        // After a forced recovery this node leads before it has applied the inherited topology. By an empty one, a replacement
+        // would join beside the lost node, and a survivor would count as replaced.
+        if topology.nodes.is_empty() {
+            return Answer::NotLeader(None);
+        }
         if of.is_some() && known.is_none_or(|known| known.incarnation != node.incarnation) {
             return match group.lease().is_valid(Instant::now()) {
                 true => Answer::Replaced,

@@ -8,20 +8,23 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use slotcast_base::id::{GroupId, NodeId};
-use slotcast_cluster::meta::message::{Answer, Call, ClusterId, Phase, Request, ask};
+use slotcast_cluster::meta::bootstrap::{Applicant, admit};
+use slotcast_cluster::meta::message::{Answer, Call, ClusterId, Hello, Phase, Request, ask};
 use slotcast_net::bus::Bus;
 use slotcast_net::bus::call::Peer;
 use slotcast_net::bus::secret::Secret;
 use slotcast_net::bus::transport::Tcp;
 use slotcast_raft::proposal::Outcome;
 use slotcast_raft::wal::simulated::SimulatedDisk;
+use slotcast_raft::wal::speed::Speed;
+use slotcast_topology::alone::{Parting, Survivor, next_life};
 use slotcast_topology::arrangement::Wish;
 use slotcast_topology::change::Change;
 use slotcast_topology::origin::Origin;
 use slotcast_topology::planning::next;
 use tokio::runtime::{Builder, Runtime};
 
-use crate::{LIMIT, Node, SHARDS, addresses, durable, eventually, id};
+use crate::{LIMIT, Node, REPLACE_AFTER, SHARDS, addresses, durable, eventually, id};
 
 /// Nodes 1 to 3 are at home, the others in another region.
 struct Regions {
@@ -51,7 +54,13 @@ impl Regions {
             regions.propose(&change);
         }
         for shard in SHARDS {
-            assert!(matches!(regions.write(shard, "before"), Outcome::Applied { .. }));
+            // A write would fail if the leadership were still on its way there.
+            let preferred = regions.node(1).topology().shards[&shard].home;
+            eventually("the preferred node leads", || {
+                regions.running().all(|node| node.leader(shard) == Some(preferred))
+            });
+            let outcome = regions.write(shard, "before");
+            assert!(matches!(outcome, Outcome::Applied { .. }), "{outcome:?}");
             eventually("the other region has it", || {
                 let has_it = |n: usize| regions.node(n).written(shard) == ["before"];
                 away == 0 || (4..4 + away).any(has_it)
@@ -274,6 +283,55 @@ fn the_last_of_three_goes_on_with_all_there_is_and_the_others_follow() {
             "they have a majority"
         );
         regions.all_belong_to(now)
+    });
+    regions.end();
+}
+
+#[test]
+fn a_lost_node_is_replaced_before_the_recovered_shards_have_leaders() {
+    let regions = Regions::start(3, 0);
+    let former = regions.node(1).topology();
+    regions.end();
+    let replica = Survivor { last: 7, term: 1, lacks: 0, age_millis: Some(0) };
+    let survivors = [(id(1), SHARDS.map(|shard| (shard, replica)).into())].into();
+    let mut topology = former.alone("eu", Parting { from: 1, to: 2, now: 1 }, &survivors).unwrap();
+    // The lost nodes do not count as silent yet, so the planner assigns them new replicas.
+    topology.apply(2, &next(&topology, &BTreeSet::new(), 1).unwrap());
+    assert!(topology.shards.values().all(|shard| shard.votes(id(2))));
+
+    let node = &former.nodes[&id(2)];
+    let hello = Hello {
+        id: id(9),
+        node: node.clone(),
+        phase: Phase::Empty,
+        bad_disk_seconds: None,
+        is_stopping: false,
+    };
+    let applicant = Applicant { id: id(9), node, at_its_address: Ok(hello), at_known_address: None };
+    let find = |other| if other == id(1) { Ok(former.nodes[&other].bus) } else { Err(REPLACE_AFTER) };
+    let change = admit(&topology, &applicant, find, REPLACE_AFTER);
+    assert!(matches!(change, Ok(Change::Replace { old, .. }) if old == id(2)), "{change:?}");
+    assert!(topology.shards.values().all(|shard| shard.counts_on(id(1))), "the survivor has the only data");
+}
+
+#[test]
+fn a_recovering_cluster_judges_no_join_before_it_has_its_topology() {
+    /// Leaves time for requests between the election and the first entry.
+    const DISK_DELAY: Duration = Duration::from_millis(30);
+    let mut regions = Regions::start(3, 0);
+    let mut node = regions.node(1).topology().nodes[&id(2)].clone();
+    regions.crash([2, 3]);
+    let bus = Bus::start(id(2), Secret::none(), ([127, 0, 0, 1], 0).into(), Arc::new(Tcp));
+    let bus = regions.runtime.block_on(bus).unwrap();
+    regions.disks[0].set_speed(Speed { write: DISK_DELAY, sync: DISK_DELAY });
+    regions.force_soon(1, "eu");
+    let Phase::Member(cluster) = regions.node(1).cluster.phase() else { panic!("it has not recovered") };
+    node.incarnation = next_life(node.incarnation, cluster.0);
+    let request = Request::Join { id: id(2), node, of: Some(cluster) };
+    eventually("the other node is known", || {
+        let answer = regions.runtime.block_on(ask(&bus, Peer::at(regions.buses[0]), &request, LIMIT));
+        assert_ne!(answer, Ok(Answer::Replaced));
+        matches!(answer, Ok(Answer::Joined { .. }))
     });
     regions.end();
 }
