@@ -6,13 +6,10 @@ from pathlib import Path
 from typing import Any
 
 from harness import Process, Side
-from programs import BULLMQ, Skipped
 
 
 class Application(Process):
     def __init__(self, source: str, target: str) -> None:
-        if not BULLMQ.exists():
-            raise Skipped("BullMQ is not installed: tests/clients/run --install")
         super().__init__("application", ["node", Path(__file__).with_suffix(".mjs"), source, target])
         self.wait_until("the application runs", self.state)
 

@@ -3,10 +3,11 @@
 import contextlib
 import time
 
+import pytest
+
 from contents import assert_same, contents
 from harness import Redis, Side, Slotcast, SlotcastCluster, caught_up, follow, wait
 from moves import cut_over
-from programs import Skipped
 from resp import ReplyError, encode
 
 QUIET_S = 2
@@ -52,7 +53,7 @@ def test_finish_notices_a_write_that_comes_a_second_later() -> None:
     was_held_up = time.monotonic() - began >= QUIET_S
     source.call("CONFIG", "SET", "min-replicas-to-write", 99)
     if was_held_up:
-        raise Skipped("the machine was too busy to write in time")
+        pytest.skip("the machine was too busy to write in time")
     finish.ends(0)
     assert_same(source, target)
 

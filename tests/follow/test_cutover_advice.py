@@ -4,6 +4,8 @@ import contextlib
 import threading
 from collections.abc import Callable
 
+import pytest
+
 from gate import Gate
 from harness import Redis, Slotcast, caught_up, follow, slotcast, wait
 from moves import cut_over, fill, finish, following, obey, settings
@@ -44,7 +46,8 @@ def test_a_write_at_the_last_moment_is_found_and_the_advice_stops_others() -> No
     assert settings(source) == before
 
 
-def long_test_a_source_that_takes_writes() -> None:
+@pytest.mark.long
+def test_a_source_that_takes_writes() -> None:
     source, target = Redis(), Slotcast()
     following(source, target)
     # A write in each of its rounds, however slow the machine is.
@@ -53,7 +56,8 @@ def long_test_a_source_that_takes_writes() -> None:
     assert "warning" not in finish(source, target)
 
 
-def long_test_a_paused_source() -> None:
+@pytest.mark.long
+def test_a_paused_source() -> None:
     source, target = Redis("redis8"), Slotcast()
     caught_up(source, target, following(source, target))
     source.call("CLIENT", "PAUSE", 300_000, "WRITE")
@@ -65,7 +69,8 @@ def long_test_a_paused_source() -> None:
     finish(source, target)
 
 
-def long_test_a_source_that_is_away_and_returns_without_a_write() -> None:
+@pytest.mark.long
+def test_a_source_that_is_away_and_returns_without_a_write() -> None:
     source, target = Redis(), Slotcast()
     fill(source, 1)
     source.call("SAVE")
@@ -80,7 +85,8 @@ def long_test_a_source_that_is_away_and_returns_without_a_write() -> None:
     cut_over(source, target)
 
 
-def long_test_a_source_that_restarts_empty_is_given_up_or_left_behind() -> None:
+@pytest.mark.long
+def test_a_source_that_restarts_empty_is_given_up_or_left_behind() -> None:
     for flags in (["--abort"], ["--finish", "--source-lost"]):
         source, target = Redis(), Slotcast()
         fill(source, 1)
@@ -94,7 +100,8 @@ def long_test_a_source_that_restarts_empty_is_given_up_or_left_behind() -> None:
         cut_over(source, target)
 
 
-def long_test_half_a_copy_and_a_target_that_refuses_once() -> None:
+@pytest.mark.long
+def test_half_a_copy_and_a_target_that_refuses_once() -> None:
     source, target = Redis("redis7", "--repl-diskless-sync-delay", 600), Slotcast()
     tool = follow(source, target)
     wait("the copy is asked for", lambda: source.info()["sync_full"] == "1")

@@ -5,6 +5,8 @@ import tempfile
 from collections.abc import Callable
 from typing import Any
 
+import pytest
+
 from harness import HOST, Redis, Server, Side, Slotcast, SlotcastCluster, follow, new_port, slotcast, wait
 from resp import Connection, ReplyError
 
@@ -191,7 +193,8 @@ def test_fields_survive_an_import_a_failover_and_a_backup() -> None:
     fields_survive(["HGETEX h FIELDS 1 ex PERSIST", f"HPEXPIREAT h {FUTURE_MS} FIELDS 2 nx ex NX", "HSETEX h FIELDS 1 nx 7 FXX EX 50000"])
 
 
-def long_test_fields_survive_with_further_options() -> None:
+@pytest.mark.long
+def test_fields_survive_with_further_options() -> None:
     fields_survive(requests_with_trailing_options()[::5])
 
 

@@ -2,6 +2,8 @@
 
 import re
 
+import pytest
+
 from caches import MIB
 from harness import Redis, Slotcast, caught_up, follow
 
@@ -46,13 +48,16 @@ def estimates_hold(kind: str) -> None:
     assert not wrong, wrong
 
 
-def long_test_of_redis_7() -> None:
+@pytest.mark.long
+def test_of_redis_7() -> None:
     estimates_hold("redis7")
 
 
-def long_test_of_redis_8() -> None:
+@pytest.mark.long
+def test_of_redis_8() -> None:
     estimates_hold("redis8")
 
 
-def long_test_of_valkey() -> None:
+@pytest.mark.long
+def test_of_valkey() -> None:
     estimates_hold("valkey")

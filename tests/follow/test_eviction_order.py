@@ -4,6 +4,8 @@ import base64
 import random
 import threading
 
+import pytest
+
 from gate import Gate
 from harness import Redis, Server, Slotcast, caught_up, follow, slotcast, wait
 from moves import assert_unharmed, churn, cut_over, fill, following, leave_free, obey
@@ -46,7 +48,8 @@ def test_reads_are_no_uses_at_either_end() -> None:
     reads_are_no_uses("valkey")
 
 
-def long_test_reads_are_no_uses_in_redis_8() -> None:
+@pytest.mark.long
+def test_reads_are_no_uses_in_redis_8() -> None:
     reads_are_no_uses("redis8")
 
 

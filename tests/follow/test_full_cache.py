@@ -4,6 +4,8 @@ import shutil
 import time
 from concurrent.futures import ThreadPoolExecutor
 
+import pytest
+
 from bad_disk import restart_on_bad_disk
 from caches import MIB, FullCache, Target, finish, highest, limits, nodes, verify, write_until_within_limit
 from harness import HOST, Process, Server, Slotcast, SlotcastCluster, caught_up, follow, slotcast, wait
@@ -54,15 +56,18 @@ def test_by_scan_into_a_single_node() -> None:
     moves(FullCache("valkey", flags), Slotcast(*flags), "--by-scan")
 
 
-def long_test_by_scan_into_one_shard() -> None:
+@pytest.mark.long
+def test_by_scan_into_one_shard() -> None:
     moves(FullCache("redis8", LIMITS), SlotcastCluster(*LIMITS, shards=1), "--by-scan")
 
 
-def long_test_by_scan_into_shards() -> None:
+@pytest.mark.long
+def test_by_scan_into_shards() -> None:
     moves(FullCache("redis7", LIMITS), SlotcastCluster(*LIMITS), "--by-scan")
 
 
-def long_test_into_a_single_node_that_restarts() -> None:
+@pytest.mark.long
+def test_into_a_single_node_that_restarts() -> None:
     source = FullCache("redis8", LIMITS)
     target = Slotcast(*LIMITS, journal=True)
     tool = followed_beyond_the_limit(source, target)
@@ -72,7 +77,8 @@ def long_test_into_a_single_node_that_restarts() -> None:
     assert source.info()["sync_full"] == "1"
 
 
-def long_test_into_one_shard_whose_nodes_are_rebuilt_and_exchanged() -> None:
+@pytest.mark.long
+def test_into_one_shard_whose_nodes_are_rebuilt_and_exchanged() -> None:
     flags = limits(24, "volatile-lfu")
     source = FullCache("valkey", flags)
     target = SlotcastCluster(*flags, shards=1)
@@ -116,7 +122,8 @@ def slowest_write_after_the_end(target: SlotcastCluster) -> tuple[float, float]:
     return max(times), sum(times)
 
 
-def long_test_for_minutes_through_a_kill_and_a_slow_disk() -> None:
+@pytest.mark.long
+def test_for_minutes_through_a_kill_and_a_slow_disk() -> None:
     megabytes = 200
     target = SlotcastCluster(*limits(megabytes))
     disk = restart_on_bad_disk(target.nodes[1])

@@ -2,6 +2,8 @@
 
 import re
 
+import pytest
+
 from caches import MIB, highest, limits
 from harness import Process, Redis, Slotcast, caught_up, follow, wait
 from test_room import add_pages, moves_without_waiting, obey
@@ -60,7 +62,8 @@ def test_evicting_what_the_source_keeps_gets_a_warning() -> None:
     assert target.info()["evicted_keys"] == "0"
 
 
-def long_test_writes_go_on_while_keys_far_below_the_average_size_are_evicted() -> None:
+@pytest.mark.long
+def test_writes_go_on_while_keys_far_below_the_average_size_are_evicted() -> None:
     """The end of an import lowers the limit in the same way."""
     target = Slotcast(*limits(500, "volatile-lru"))
     target.pipeline(("SET", f"large:{number}", "x" * 100_000) for number in range(800))

@@ -3,6 +3,8 @@
 import contextlib
 import itertools
 
+import pytest
+
 from gate import Gate
 from harness import Redis, RedisCluster, Server, Slotcast, follow, slotcast
 from moves import advised, assert_unharmed, churn, fill, following, obey
@@ -42,7 +44,8 @@ def test_a_source_that_refuses_writes_already_is_moved() -> None:
     move_while_full(full_server("redis7", "noeviction", "4mb"), Slotcast())
 
 
-def long_test_full_caches_keep_their_default_backlog() -> None:
+@pytest.mark.long
+def test_full_caches_keep_their_default_backlog() -> None:
     for kind, policy, size in [("valkey", "allkeys-lru", "40mb"), ("redis8", "volatile-lru", "8mb")]:
         source, target = full_server(kind, policy, size), Slotcast()
         [command] = advised(follow(source, target, "--check").ends(0), "would evict about")
@@ -51,7 +54,8 @@ def long_test_full_caches_keep_their_default_backlog() -> None:
         move_while_full(source, target)
 
 
-def long_test_the_remedy_of_a_refusal_holds_when_the_source_fills_up_again() -> None:
+@pytest.mark.long
+def test_the_remedy_of_a_refusal_holds_when_the_source_fills_up_again() -> None:
     for policy in ("noeviction", "allkeys-lru"):
         source, target = full_server("valkey", policy, "8mb"), Slotcast()
         obey(source, follow(source, target).ends(1, "counts against its maxmemory"))

@@ -4,6 +4,8 @@ import os
 import shutil
 from pathlib import Path
 
+import pytest
+
 from harness import Server, Side, Slotcast, SlotcastCluster, follow, wait
 from resp import encode
 from test_modules import mock_source
@@ -82,7 +84,8 @@ def test_all_replicas_change_their_results_with_the_last_upgrade() -> None:
         assert_written(node, OLD_AND_NEW | documents("mixed", "{}"))
 
 
-def long_test_a_target_of_version_6_is_upgraded_before_it_replays_merges() -> None:
+@pytest.mark.long
+def test_a_target_of_version_6_is_upgraded_before_it_replays_merges() -> None:
     target = cluster_of_version_6()
     follow(mock_source([], {}), target, "--check").ends(0, "warning: a target of version 6")
     facts = "cmdstat_json.merge:calls=1 rdb_changes_since_last_save:0 connected_slaves:1"

@@ -5,6 +5,8 @@ import tempfile
 from collections.abc import Sequence
 from pathlib import Path
 
+import pytest
+
 from harness import PATIENCE_S, Redis, Side, Slotcast, SlotcastCluster, caught_up, follow, slotcast, wait
 from resp import Connection, ReplyError
 from test_commands import following, send
@@ -98,11 +100,13 @@ def test_expiries_and_evictions_raise_no_alarm() -> None:
     assert_no_false_alarm("redis8")
 
 
-def long_test_redis_7_raises_no_alarm() -> None:
+@pytest.mark.long
+def test_redis_7_raises_no_alarm() -> None:
     assert_no_false_alarm("redis7")
 
 
-def long_test_valkey_raises_no_alarm() -> None:
+@pytest.mark.long
+def test_valkey_raises_no_alarm() -> None:
     assert_no_false_alarm("valkey")
 
 
@@ -157,7 +161,8 @@ def restart_each(target: SlotcastCluster, ports: Sequence[int]) -> None:
         target.wait_serving()
 
 
-def long_test_a_cluster_gets_a_standalone_port() -> None:
+@pytest.mark.long
+def test_a_cluster_gets_a_standalone_port() -> None:
     for shards, extra in [(1, "SELECT 1; INCR n"), (3, "SWAPDB 1 2")]:
         source = Redis()
         target = SlotcastCluster(shards=shards)
@@ -177,7 +182,8 @@ def long_test_a_cluster_gets_a_standalone_port() -> None:
             node.kill()
 
 
-def long_test_a_long_transaction_and_many_arguments() -> None:
+@pytest.mark.long
+def test_a_long_transaction_and_many_arguments() -> None:
     source = Redis()
     target = SlotcastCluster("--proto-max-bulk-len", "10mb", shards=1)
     plain = target.standalone_ports[0]
@@ -195,7 +201,8 @@ def long_test_a_long_transaction_and_many_arguments() -> None:
     assert not errors(plain, [*transaction, ("SADD", "set", *[1] * (most - 2))])
 
 
-def long_test_a_target_that_hides_its_settings_is_not_judged() -> None:
+@pytest.mark.long
+def test_a_target_that_hides_its_settings_is_not_judged() -> None:
     source = Redis()
     target = Slotcast()
     target.call("ACL", "SETUSER", "default", "-config|get")

@@ -3,6 +3,8 @@
 import tempfile
 from pathlib import Path
 
+import pytest
+
 from details import assert_same_details
 from harness import HOST, Redis, Side, Slotcast, caught_up, follow, new_port, slotcast, wait
 from resp import encode
@@ -73,7 +75,8 @@ def test_new_filters_get_the_sources_settings() -> None:
         assert [target.call("BF.INFO", key) for key in numbers] == [expected.call("BF.INFO", key) for key in numbers]
 
 
-def long_test_what_valkey_does_otherwise_stops_the_import() -> None:
+@pytest.mark.long
+def test_what_valkey_does_otherwise_stops_the_import() -> None:
     source = Redis("valkey")
     target = Slotcast()
     source.pipeline(("GEOADD", "places", 1, 1, n) for n in range(200))
@@ -88,7 +91,8 @@ def long_test_what_valkey_does_otherwise_stops_the_import() -> None:
         follow(source, target, "--abort").ends(0)
 
 
-def long_test_encodings_and_expired_fields_make_no_difference() -> None:
+@pytest.mark.long
+def test_encodings_and_expired_fields_make_no_difference() -> None:
     writes = requests("""HINCRBY a 1; HINCRBYFLOAT a 1; HSETNX a 2; HSET a 2; HSETEX KEEPTTL FIELDS 1 a 2; HSETEX FNX FIELDS 1 a 2;
         HPERSIST FIELDS 2 a b; HEXPIRE 500 FIELDS 2 a b; HGETEX EX 500 FIELDS 2 a b; HGETDEL FIELDS 2 a b; HINCRBYFLOAT b 1""")
     for kind in ("valkey", "redis8"):

@@ -2,6 +2,8 @@
 
 import re
 
+import pytest
+
 import certificates
 from harness import HOST, Redis, RedisCluster, Sentinel, Server, Side, Slotcast, follow, new_port, wait
 from moves import following
@@ -40,7 +42,8 @@ def grant_and_move(source: Side, target: Side, restricted: Side, flags: list[str
     move(source, target, *flags)
 
 
-def long_test_the_named_rights_suffice_at_the_source() -> None:
+@pytest.mark.long
+def test_the_named_rights_suffice_at_the_source() -> None:
     for rules, flags, complaint in RIGHTS:
         source, target = filled(Redis("redis8")), Slotcast()
         source.call("XADD", "stream", "1-1", "a", 1, db=2)
@@ -48,14 +51,16 @@ def long_test_the_named_rights_suffice_at_the_source() -> None:
         grant_and_move(source, target, source, [*MOVER, *flags], complaint)
 
 
-def long_test_the_named_rights_suffice_at_a_cluster() -> None:
+@pytest.mark.long
+def test_the_named_rights_suffice_at_a_cluster() -> None:
     source = filled(RedisCluster())
     for rules, flags, complaint in CLUSTER_RIGHTS:
         allow(source, "-@all", *rules.split())
         grant_and_move(source, Slotcast(), source, [*MOVER, *flags], complaint)
 
 
-def long_test_the_named_rights_suffice_at_the_target() -> None:
+@pytest.mark.long
+def test_the_named_rights_suffice_at_the_target() -> None:
     for target, rules, flags, complaint in [
         (Slotcast(), "~* +@all -info", [], "does not tell its memory"),
         (Redis(), "~* +@all -client", ["--by-scan"], "--by-scan needs"),
@@ -65,14 +70,16 @@ def long_test_the_named_rights_suffice_at_the_target() -> None:
         grant_and_move(filled(Redis()), target, target, ["--user", "mover", *flags], complaint)
 
 
-def long_test_an_administrator_logs_in_at_the_target() -> None:
+@pytest.mark.long
+def test_an_administrator_logs_in_at_the_target() -> None:
     source, target = filled(Redis()), Slotcast()
     allow(target, "~*", "+@all", "-@admin")
     flag = taken(r"as an administrator, with (\S+)", follow(source, target, "--user", "mover").ends(1))
     move(source, target, flag, "default")
 
 
-def long_test_rights_that_are_lost_while_following() -> None:
+@pytest.mark.long
+def test_rights_that_are_lost_while_following() -> None:
     for by_scan in (False, True):
         source, target = filled(Redis()), Slotcast()
         tool = following(source, target)
@@ -86,7 +93,8 @@ def long_test_rights_that_are_lost_while_following() -> None:
             move(source, target)
 
 
-def long_test_by_scan_works_wherever_it_is_offered() -> None:
+@pytest.mark.long
+def test_by_scan_works_wherever_it_is_offered() -> None:
     forbidding = Redis()
     forbidding.call("ACL", "SETUSER", "default", "-psync")
     for source, target, flags, remedy in [
@@ -100,13 +108,15 @@ def long_test_by_scan_works_wherever_it_is_offered() -> None:
         move(source, target, "--by-scan")
 
 
-def long_test_the_first_variable_that_is_named_takes_the_password() -> None:
+@pytest.mark.long
+def test_the_first_variable_that_is_named_takes_the_password() -> None:
     for source, target in [(Redis(password="secret"), Slotcast()), (Redis(), Slotcast(password="secret"))]:
         variable = taken(r"(\w+_AUTH)", follow(filled(source), target).ends(1))
         move(source, target, env={variable: "secret"})
 
 
-def long_test_each_step_towards_tls_names_the_next() -> None:
+@pytest.mark.long
+def test_each_step_towards_tls_names_the_next() -> None:
     folder, port = certificates.make(new_folder()), new_port()
     source, target = filled(Redis("redis7", "--tls-port", port, *certificates.flags(folder))), Slotcast()
     url = taken(r"needs (rediss://)", follow(f"{HOST}:{port}", target).ends(1)) + f"{HOST}:{port}"
@@ -117,7 +127,8 @@ def long_test_each_step_towards_tls_names_the_next() -> None:
     move(source, target, *flags, urls=(url, target.url))
 
 
-def long_test_the_right_servers_are_named_after_the_wrong_ones() -> None:
+@pytest.mark.long
+def test_the_right_servers_are_named_after_the_wrong_ones() -> None:
     source, target = filled(Sentinel()), Slotcast()
     (file := new_folder() / "sentinel.conf").touch()
     idle = Server("redis7", [file, "--sentinel"])
@@ -135,13 +146,15 @@ def long_test_the_right_servers_are_named_after_the_wrong_ones() -> None:
     move(source, Slotcast(), "--master-name", source.NAME)
 
 
-def long_test_the_master_of_a_target_that_is_a_replica() -> None:
+@pytest.mark.long
+def test_the_master_of_a_target_that_is_a_replica() -> None:
     source, target = filled(Slotcast()), Redis()
     follow(source, target.new_replica(), "--by-scan").ends(1, "name its master")
     move(source, target, "--by-scan")
 
 
-def long_test_masters_get_the_same_login_and_users() -> None:
+@pytest.mark.long
+def test_masters_get_the_same_login_and_users() -> None:
     source, target = filled(RedisCluster()), Slotcast()
     allow(source.nodes[0], "~*", "+@all")
     follow(source, target, *MOVER).ends(1, "with the same login")
@@ -153,7 +166,8 @@ def long_test_masters_get_the_same_login_and_users() -> None:
     assert "mover" in target.call("ACL", "USERS")
 
 
-def long_test_users_that_the_target_refuses_are_set_by_hand() -> None:
+@pytest.mark.long
+def test_users_that_the_target_refuses_are_set_by_hand() -> None:
     source, target = filled(Redis("valkey")), Slotcast()
     source.call("ACL", "SETUSER", "shop", "on", "nopass", "+get")
     allow(target, "~*", "+@all", "-acl|setuser")
@@ -162,7 +176,8 @@ def long_test_users_that_the_target_refuses_are_set_by_hand() -> None:
     move(source, target, "--user", "mover")
 
 
-def long_test_the_master_is_named_for_a_long_chain_of_replicas() -> None:
+@pytest.mark.long
+def test_the_master_is_named_for_a_long_chain_of_replicas() -> None:
     source, target = filled(Redis()), Slotcast()
     last = source
     for _ in range(8):

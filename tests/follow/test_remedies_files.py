@@ -5,6 +5,8 @@ import shlex
 import shutil
 from pathlib import Path
 
+import pytest
+
 import certificates
 from contents import assert_same
 from harness import HOST, Process, Redis, Server, Slotcast, follow, new_port, slotcast, wait
@@ -62,7 +64,8 @@ def test_a_damaged_log_is_cut_in_a_copy_of_its_folder() -> None:
     assert_arrived(source, target)
 
 
-def long_test_a_node_starts_without_a_damaged_log_and_gets_it_when_mended() -> None:
+@pytest.mark.long
+def test_a_node_starts_without_a_damaged_log_and_gets_it_when_mended() -> None:
     source = logging()
     folder = files_ending_in(source, b"damage\r\n")
     said = start("--dir", folder.parent, "--appendonly", "yes").ends(1)
@@ -79,7 +82,8 @@ def long_test_a_node_starts_without_a_damaged_log_and_gets_it_when_mended() -> N
     assert target.call("DBSIZE") == 0
 
 
-def long_test_the_files_behind_a_damaged_one_are_emptied() -> None:
+@pytest.mark.long
+def test_the_files_behind_a_damaged_one_are_emptied() -> None:
     source = filled(Redis("redis7", "--appendonly", "yes", "--aof-use-rdb-preamble", "no", "--appendfsync", "always"))
     in_background(source, "BGREWRITEAOF")
     folder = files_ending_in(source, encode("SET", "given up", 1))
@@ -101,14 +105,16 @@ def test_a_source_that_is_too_old_to_follow_is_sent_as_a_file() -> None:
     assert_arrived(source, target)
 
 
-def long_test_a_truncated_log_is_allowed() -> None:
+@pytest.mark.long
+def test_a_truncated_log_is_allowed() -> None:
     source = logging()
     folder = files_ending_in(source, b"*3\r\n$3\r\nSET")
     name, value = taken(r"only with (\S+ \w+)", start("--load", folder, "--aof-load-truncated", "no").ends(1)).split()
     assert_arrived(source, Slotcast("--load", folder, f"--{name}", value))
 
 
-def long_test_a_log_with_unknown_commands_is_written_anew() -> None:
+@pytest.mark.long
+def test_a_log_with_unknown_commands_is_written_anew() -> None:
     source = logging("redis8")
     source.pipeline([("ARSET", "cells", 0, 1), ("DEL", "cells")])
     said = start("--load", source.folder / "appendonlydir").ends(1)
@@ -118,7 +124,8 @@ def long_test_a_log_with_unknown_commands_is_written_anew() -> None:
         assert_arrived(source, Slotcast("--load", source.folder / result))
 
 
-def long_test_a_node_gets_the_files_databases() -> None:
+@pytest.mark.long
+def test_a_node_gets_the_files_databases() -> None:
     source = logging()
     source.call("SET", "far", 1, db=7)
     for path in (saved(source), source.folder / "appendonlydir"):
@@ -126,7 +133,8 @@ def long_test_a_node_gets_the_files_databases() -> None:
         assert_arrived(source, Slotcast("--load", path, "--databases", count))
 
 
-def long_test_a_cluster_is_filled_at_its_standalone_port() -> None:
+@pytest.mark.long
+def test_a_cluster_is_filled_at_its_standalone_port() -> None:
     source, target, port = filled(Redis()), cluster_of_one("--cluster-shards", 1), new_port()
     source.call("SET", "far", 1, db=7)
     path = saved(source)
@@ -139,7 +147,8 @@ def long_test_a_cluster_is_filled_at_its_standalone_port() -> None:
     assert_arrived(source, target)
 
 
-def long_test_a_file_that_a_cluster_leaves_is_brought_in() -> None:
+@pytest.mark.long
+def test_a_file_that_a_cluster_leaves_is_brought_in() -> None:
     source, target = filled(Redis()), cluster_of_one()
     shutil.copy(saved(source), target.folder)
     restart_with(target)
@@ -149,7 +158,8 @@ def long_test_a_file_that_a_cluster_leaves_is_brought_in() -> None:
     assert_arrived(source, target)
 
 
-def long_test_each_of_several_files_can_be_named() -> None:
+@pytest.mark.long
+def test_each_of_several_files_can_be_named() -> None:
     source, target = logging(), Slotcast()
     saved(source)
     for words in (lambda path: ["restore", path, target.url], lambda path: ["--load", path, "--to", target.url]):
@@ -159,7 +169,8 @@ def long_test_each_of_several_files_can_be_named() -> None:
             assert_arrived(source, target)
 
 
-def long_test_the_password_comes_from_the_named_variable() -> None:
+@pytest.mark.long
+def test_the_password_comes_from_the_named_variable() -> None:
     source, target = filled(Slotcast()), Slotcast(password="secret")
     folder = backup_of(source)
     slotcast("restore", target.url, folder).ends(1, "`restore DIR URL`")
@@ -169,7 +180,8 @@ def long_test_the_password_comes_from_the_named_variable() -> None:
         assert_same(source, target)
 
 
-def long_test_what_was_kept_is_overwritten() -> None:
+@pytest.mark.long
+def test_what_was_kept_is_overwritten() -> None:
     source, target = filled(Slotcast()), filled(filled(Slotcast()))
     source.pipeline([("ACL", "SETUSER", "shop", "+get"), ("ACL", "SETUSER", "default", "-lolwut")])
     target.call("ACL", "SETUSER", "shop", "+set")
@@ -183,7 +195,8 @@ def long_test_what_was_kept_is_overwritten() -> None:
     assert_arrived(source, target)
 
 
-def long_test_the_certificates_are_named_one_by_one() -> None:
+@pytest.mark.long
+def test_the_certificates_are_named_one_by_one() -> None:
     folder, port = certificates.make(new_folder()), new_port()
     source, target = filled(Redis()), Slotcast("--tls-port", port, *certificates.flags(folder))
     words = ["--load", saved(source), "--to", f"rediss://{HOST}:{port}", "--tls-cert-file", folder / "node.crt"]
@@ -194,7 +207,8 @@ def long_test_the_certificates_are_named_one_by_one() -> None:
     assert_arrived(source, target)
 
 
-def long_test_a_single_nodes_log_is_brought_into_a_cluster() -> None:
+@pytest.mark.long
+def test_a_single_nodes_log_is_brought_into_a_cluster() -> None:
     source, target, single = filled(Slotcast(journal=True)), cluster_of_one(), new_folder()
     shutil.copytree(source.folder / "slotcast-aof", target.folder / "slotcast-aof")
     restart_with(target)

@@ -1,5 +1,7 @@
 """The remedies for an import that is in another state than a command needs, also those in the server's errors."""
 
+import pytest
+
 from harness import Redis, Side, Slotcast, follow
 from moves import following
 from remedies import cluster_of_one, filled, move, restart_with, taken
@@ -16,7 +18,8 @@ def error_of(side: Side, *words: object) -> str:
         return str(error)
 
 
-def long_test_an_import_from_another_source_is_resumed_or_given_up() -> None:
+@pytest.mark.long
+def test_an_import_from_another_source_is_resumed_or_given_up() -> None:
     first, second = filled(Redis()), Redis()
     second.call("SET", "own", 1)
     for kind, flags in [(Slotcast, []), (Slotcast, BY_SCAN), (Redis, BY_SCAN)]:
@@ -35,7 +38,8 @@ def long_test_an_import_from_another_source_is_resumed_or_given_up() -> None:
         move(second, target, *flags)
 
 
-def long_test_verify_names_the_source_that_is_followed() -> None:
+@pytest.mark.long
+def test_verify_names_the_source_that_is_followed() -> None:
     source, target = filled(Redis()), Slotcast()
     tool = following(source, target)
     follow(Redis(), target, "--verify").ends(1, "name the same one")
@@ -44,7 +48,8 @@ def long_test_verify_names_the_source_that_is_followed() -> None:
     move(source, target)
 
 
-def long_test_an_import_keeps_its_mode_or_is_given_up() -> None:
+@pytest.mark.long
+def test_an_import_keeps_its_mode_or_is_given_up() -> None:
     source = filled(Redis())
     for begun, tried, remedy, then in [
         (BY_SCAN, [], "add --by-scan", BY_SCAN),
@@ -59,7 +64,8 @@ def long_test_an_import_keeps_its_mode_or_is_given_up() -> None:
         move(source, target, *then)
 
 
-def long_test_an_import_that_is_broken_or_anothers_is_given_up() -> None:
+@pytest.mark.long
+def test_an_import_that_is_broken_or_anothers_is_given_up() -> None:
     source = filled(Redis())
     for request, remedy in [("NOSUCH", "is broken"), ("DEL", "another kind or version of the tool")]:
         target = Slotcast()
@@ -76,7 +82,8 @@ def long_test_an_import_that_is_broken_or_anothers_is_given_up() -> None:
         move(source, target)
 
 
-def long_test_a_step_that_reached_some_shards_is_repeated() -> None:
+@pytest.mark.long
+def test_a_step_that_reached_some_shards_is_repeated() -> None:
     source, target = filled(Redis()), cluster_of_one("--cluster-shards", 3)
     name = import_and_kill(source, target)
     target.call("IMPORT", "ABORT", 0, name)
@@ -88,7 +95,8 @@ def long_test_a_step_that_reached_some_shards_is_repeated() -> None:
     move(source, target)
 
 
-def long_test_the_server_takes_what_it_refused_once_the_import_is_closed() -> None:
+@pytest.mark.long
+def test_the_server_takes_what_it_refused_once_the_import_is_closed() -> None:
     source, target = filled(Redis()), cluster_of_one("--cluster-shards", 1)
     import_and_kill(source, target)
     assert "resume or abort it" in error_of(target, "IMPORT", "BEGIN", 0, "another")
@@ -100,7 +108,8 @@ def long_test_the_server_takes_what_it_refused_once_the_import_is_closed() -> No
     assert target.call("SET", "own", 1) == target.call("CLUSTER", "ARRANGE", "SHARDS", 2) == "OK"
 
 
-def long_test_a_target_that_restarts_without_its_keys_is_filled_again() -> None:
+@pytest.mark.long
+def test_a_target_that_restarts_without_its_keys_is_filled_again() -> None:
     source = filled(Redis())
     for aborts in (False, True):
         target = Slotcast()
@@ -113,7 +122,8 @@ def long_test_a_target_that_restarts_without_its_keys_is_filled_again() -> None:
         move(source, target)
 
 
-def long_test_a_scanned_source_that_restarts_is_followed_again() -> None:
+@pytest.mark.long
+def test_a_scanned_source_that_restarts_is_followed_again() -> None:
     source, target = filled(Redis()), Slotcast()
     following(source, target, *BY_SCAN).kill()
     source.call("SAVE")
@@ -121,7 +131,8 @@ def long_test_a_scanned_source_that_restarts_is_followed_again() -> None:
     move(source, target, taken(r"run `slotcast follow SOURCE URL (\S+)` first", follow(source, target, *BY_SCAN, "--finish").ends(1)))
 
 
-def long_test_the_keys_of_a_scanned_source_that_lost_them_are_kept_or_dropped() -> None:
+@pytest.mark.long
+def test_the_keys_of_a_scanned_source_that_lost_them_are_kept_or_dropped() -> None:
     source, keeping, dropping = filled(Redis()), Slotcast(), Slotcast()
     tools = [following(source, target, *BY_SCAN) for target in (keeping, dropping)]
     source.restart()

@@ -1,5 +1,7 @@
 """The remedies for JSON documents and Bloom filters. Every server with modules is a stand-in; see `disguises`."""
 
+import pytest
+
 from disguises import REDIS_MODULES, answer, redis_with_modules
 from harness import Redis, Side, Slotcast, follow, slotcast
 from moves import following
@@ -14,7 +16,8 @@ def finish_scan(source: Side | str, target: Side | str) -> None:
     follow(source, target, "--verify").ends(0, " 0 different, 0 not compared")
 
 
-def long_test_the_way_back_gets_a_target_with_the_modules() -> None:
+@pytest.mark.long
+def test_the_way_back_gets_a_target_with_the_modules() -> None:
     for write, read, remedy in [
         (("JSON.SET", "typed", "$", PATCH), ("JSON.GET", "typed"), "needs a JSON module there"),
         (("BF.ADD", "typed", "a"), ("BF.MEXISTS", "typed", "a", "b"), "Redis's Bloom module"),
@@ -32,7 +35,8 @@ def long_test_the_way_back_gets_a_target_with_the_modules() -> None:
         assert restored.server.call(*read) == scanned.server.call(*read) == source.call(*read)
 
 
-def long_test_a_target_of_version_6_gets_merged_documents_by_scan() -> None:
+@pytest.mark.long
+def test_a_target_of_version_6_gets_merged_documents_by_scan() -> None:
     source = redis_with_modules(Slotcast(), *REDIS_MODULES)
     target = cluster_of_version_6()
     follow(source.url, target, "--check").ends(0, "if your programs edit documents", "or add --by-scan")
@@ -44,7 +48,8 @@ def long_test_a_target_of_version_6_gets_merged_documents_by_scan() -> None:
     assert "cluster_version:6" in target.call("CLUSTER", "INFO")
 
 
-def long_test_documents_of_another_module_are_scanned() -> None:
+@pytest.mark.long
+def test_documents_of_another_module_are_scanned() -> None:
     module = "name=json,ver=999999"
     target = Slotcast()
     replicating = mock_source(DIFFERING, {}, json_module=module)
@@ -57,7 +62,8 @@ def long_test_documents_of_another_module_are_scanned() -> None:
     assert target.call("JSON.GET", "rows") == source.server.call("JSON.GET", "rows")
 
 
-def long_test_filters_with_other_settings_are_scanned_and_then_reserved() -> None:
+@pytest.mark.long
+def test_filters_with_other_settings_are_scanned_and_then_reserved() -> None:
     source = redis_with_modules(Slotcast(), *REDIS_MODULES)
     target = Slotcast()
     source.instead[b"CONFIG GET bf-error-rate"] = answer("{'bf-error-rate', '0.001'}")

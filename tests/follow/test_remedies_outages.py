@@ -7,15 +7,17 @@ import tempfile
 import threading
 from pathlib import Path
 
+import pytest
+
 from gate import Gate
 from harness import Process, Redis, RedisCluster, Slotcast, caught_up, follow, wait
 from moves import advised, churn, cut_over, fill, following
-from programs import Skipped
 from test_cutover_advice import Interposer
 from test_source_cost import with_report
 
 
-def long_test_writes_of_surviving_masters_are_stopped() -> None:
+@pytest.mark.long
+def test_writes_of_surviving_masters_are_stopped() -> None:
     source, target = RedisCluster("redis7", "--cluster-require-full-coverage", "no"), Slotcast()
     caught_up(source, target, following(source, target))
     source.nodes[2].kill()
@@ -31,7 +33,8 @@ def long_test_writes_of_surviving_masters_are_stopped() -> None:
     assert target.call("INCR", "b") == survivor.call("INCR", "b")
 
 
-def long_test_a_full_spool_gets_room_or_another_folder() -> None:
+@pytest.mark.long
+def test_a_full_spool_gets_room_or_another_folder() -> None:
     folder = Path(tempfile.mkdtemp())
     library, is_full = folder / "full_disk.so", folder / "full"
     subprocess.run(["cc", "-shared", "-fPIC", "-o", library, Path(__file__).parent / "fixtures/full_disk.c", "-ldl"], check=True)
@@ -58,7 +61,8 @@ def long_test_a_full_spool_gets_room_or_another_folder() -> None:
         assert source.info()["sync_full"] == ("1" if makes_room else "2")
 
 
-def long_test_a_machine_without_room_for_held_writes_moves_when_quiet_or_by_scan() -> None:
+@pytest.mark.long
+def test_a_machine_without_room_for_held_writes_moves_when_quiet_or_by_scan() -> None:
     source = Redis("redis7", "--repl-backlog-size", "16kb")
     source.call("CONFIG", "SET", "client-output-buffer-limit", "replica 16kb 0 0")
     fill(source, 1)
@@ -86,7 +90,7 @@ class FakeClock:
     def __init__(self) -> None:
         library = next(Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1"), None)
         if not library:
-            raise Skipped("faketime is not installed")
+            pytest.skip("faketime is not installed")
         self.file, self.hours = Path(tempfile.mkdtemp()) / "offset", itertools.count()
         self.env = {"LD_PRELOAD": str(library), "FAKETIME_TIMESTAMP_FILE": str(self.file), "FAKETIME_NO_CACHE": "1"}
         self.advance()
@@ -100,7 +104,8 @@ class FakeClock:
         wait("the tool gives up", lambda: self.advance() or not tool.is_running())
 
 
-def long_test_the_tool_is_run_again_after_an_hour_without_either_side() -> None:
+@pytest.mark.long
+def test_the_tool_is_run_again_after_an_hour_without_either_side() -> None:
     source, target = Redis(), Slotcast()
     for absent in (source, target):
         clock = FakeClock()

@@ -2,13 +2,16 @@
 
 import re
 
+import pytest
+
 from harness import HOST, Redis, RedisCluster, Slotcast, SlotcastCluster, follow, new_port, slotcast, wait
 from moves import following
 from remedies import cluster_of_one, filled, move, new_folder, restart_with, shell, taken, wait_serving
 from workload import library
 
 
-def long_test_a_cluster_is_emptied() -> None:
+@pytest.mark.long
+def test_a_cluster_is_emptied() -> None:
     source, target = filled(Redis()), filled(SlotcastCluster())
     wait("each node leads a shard", lambda: len(target.masters()) == 3)
     for port in re.findall(r":(\d+)", taken("FLUSHALL at (.*)", follow(source, target).ends(1))):
@@ -16,21 +19,24 @@ def long_test_a_cluster_is_emptied() -> None:
     move(source, target)
 
 
-def long_test_a_redis_is_emptied_for_an_empty_source() -> None:
+@pytest.mark.long
+def test_a_redis_is_emptied_for_an_empty_source() -> None:
     source, target = Slotcast(), filled(Redis())
     flag = taken(r"With (--\w+)", follow(source, target, "--by-scan").ends(1))
     target.call(taken(r"run (\w+) at each master of the target", follow(source, target, "--by-scan", flag).ends(1)))
     move(source, target, "--by-scan")
 
 
-def long_test_the_targets_libraries_are_flushed() -> None:
+@pytest.mark.long
+def test_the_targets_libraries_are_flushed() -> None:
     source, target = filled(Redis()), Slotcast()
     target.pipeline(("FUNCTION", "LOAD", library(f"{n:x>500}")) for n in range(20))
     target.call(*taken(r"use (FUNCTION \w+)", follow(source, target).ends(1)).split())
     move(source, target)
 
 
-def long_test_the_target_gets_the_sources_databases() -> None:
+@pytest.mark.long
+def test_the_target_gets_the_sources_databases() -> None:
     source = filled(Redis())
     source.call("SET", "far", 1, db=7)
     for flags in ([], ["--by-scan"]):
@@ -45,7 +51,8 @@ def long_test_the_target_gets_the_sources_databases() -> None:
     move(source, redis, "--by-scan")
 
 
-def long_test_one_shard_takes_what_several_cannot() -> None:
+@pytest.mark.long
+def test_one_shard_takes_what_several_cannot() -> None:
     source = filled(Redis())
     source.pipeline([("SET", "a", 1), ("RENAME", "a", "b")], db=2)
     said = follow(source, cluster_of_one("--cluster-shards", 3)).ends(1, "has run RENAME", "only database 0; import into a single node")
@@ -53,7 +60,8 @@ def long_test_one_shard_takes_what_several_cannot() -> None:
     move(source, cluster_of_one("--cluster-shards", taken(r"`cluster-shards (\d+)` and a standalone-port", said), "--standalone-port", new_port()))
 
 
-def long_test_shards_are_merged_after_a_write_across_them() -> None:
+@pytest.mark.long
+def test_shards_are_merged_after_a_write_across_them() -> None:
     source, target = filled(Redis()), SlotcastCluster()
     tool = following(source, target)
     source.pipeline([("SET", "a", 1), ("RENAME", "a", "b")])
@@ -68,7 +76,8 @@ def long_test_shards_are_merged_after_a_write_across_them() -> None:
     move(source, target)
 
 
-def long_test_the_upgrade_of_the_target_is_completed() -> None:
+@pytest.mark.long
+def test_the_upgrade_of_the_target_is_completed() -> None:
     source, target = filled(Redis()), cluster_of_one()
     target.terminate()
     target.env["SLOTCAST_VERSION"] = "5"
@@ -82,7 +91,8 @@ def long_test_the_upgrade_of_the_target_is_completed() -> None:
     move(source, target)
 
 
-def long_test_status_tells_why_the_target_does_not_serve() -> None:
+@pytest.mark.long
+def test_status_tells_why_the_target_does_not_serve() -> None:
     source, target = filled(Redis()), Slotcast()
     target.kill()
     command = taken(r"see `slotcast (\w+) URL`", follow(source, target).ends(1))
@@ -105,7 +115,8 @@ def test_keys_of_other_types_are_listed_and_moved_away() -> None:
     move(source, target)
 
 
-def long_test_expiring_fields_lose_their_deadlines() -> None:
+@pytest.mark.long
+def test_expiring_fields_lose_their_deadlines() -> None:
     source, target = filled(Slotcast()), Redis("redis7")
     source.call("HSETEX", "hash", "EX", 9000, "FIELDS", 1, "field", 1)
     said = follow(source, target, "--by-scan").ends(1)
@@ -113,7 +124,8 @@ def long_test_expiring_fields_lose_their_deadlines() -> None:
     move(source, target, "--by-scan")
 
 
-def long_test_the_request_limit_is_raised_to_the_named_size() -> None:
+@pytest.mark.long
+def test_the_request_limit_is_raised_to_the_named_size() -> None:
     source, target = filled(Redis()), Slotcast("--proto-max-bulk-len", "1mb")
     tool = following(source, target)
     source.call("RPUSH", "indivisible", "x" * (3 << 20))
@@ -121,20 +133,23 @@ def long_test_the_request_limit_is_raised_to_the_named_size() -> None:
     move(source, target)
 
 
-def long_test_the_spool_gets_another_folder() -> None:
+@pytest.mark.long
+def test_the_spool_gets_another_folder() -> None:
     source, target, env = filled(Redis()), Slotcast(), {"TMPDIR": str(new_folder() / "missing")}
     flag = taken(r"name another folder with (\S+)", follow(source, target, env=env).ends(1))
     move(source, target, flag, new_folder(), env=env)
 
 
-def long_test_open_slots_are_closed() -> None:
+@pytest.mark.long
+def test_open_slots_are_closed() -> None:
     source, target = filled(RedisCluster()), Slotcast()
     source.nodes[0].call("CLUSTER", "SETSLOT", 7, "MIGRATING", source.nodes[2].call("CLUSTER", "MYID"))
     shell(taken("`(redis-cli .*?)`", follow(source, target).ends(1)))
     move(source, target)
 
 
-def long_test_the_import_begins_again_after_a_reshard() -> None:
+@pytest.mark.long
+def test_the_import_begins_again_after_a_reshard() -> None:
     source = filled(RedisCluster())
     first, last = (node.call("CLUSTER", "MYID") for node in source.nodes[::2])
     entry = f"{HOST}:{source.port}"
@@ -151,7 +166,8 @@ def long_test_the_import_begins_again_after_a_reshard() -> None:
         move(source, target)
 
 
-def long_test_a_spool_folder_that_vanishes_is_replaced() -> None:
+@pytest.mark.long
+def test_a_spool_folder_that_vanishes_is_replaced() -> None:
     source, target, folder = filled(Redis()), Slotcast(), new_folder()
     tool = following(source, target, "--spool-dir", folder)
     folder.rmdir()

@@ -3,6 +3,8 @@
 import shlex
 import shutil
 
+import pytest
+
 from contents import assert_same
 from harness import Redis, RedisCluster, Slotcast, follow, slotcast, wait
 from remedies import filled, move, restart_with, taken
@@ -13,7 +15,8 @@ from test_remedies_files import assert_arrived, in_background, saved
 KEPT_NAMES = 100
 
 
-def long_test_a_compressed_file_is_written_anew() -> None:
+@pytest.mark.long
+def test_a_compressed_file_is_written_anew() -> None:
     """The Valkey at hand cannot compress a whole file, so the refused one is crafted."""
     source = filled(Redis("valkey", "--appendonly", "yes", "--rdbcompression", "no"))
     said = slotcast("--load", file(b"VCS\1\1\0\1\x04\x22\x4d\x18"), "--to", Slotcast().url).ends(1)
@@ -25,7 +28,8 @@ def long_test_a_compressed_file_is_written_anew() -> None:
         assert_arrived(source, target)
 
 
-def long_test_a_file_with_commands_between_its_keys_is_written_anew() -> None:
+@pytest.mark.long
+def test_a_file_with_commands_between_its_keys_is_written_anew() -> None:
     """The Valkey at hand writes no such file, so a command is put behind its keys."""
     source = filled(Redis("valkey"))
     target = Slotcast()
@@ -37,7 +41,8 @@ def long_test_a_file_with_commands_between_its_keys_is_written_anew() -> None:
     assert_arrived(source, target)
 
 
-def long_test_valkey_saves_again_after_its_slot_migration() -> None:
+@pytest.mark.long
+def test_valkey_saves_again_after_its_slot_migration() -> None:
     source = filled(RedisCluster("valkey"))
     target = Slotcast()
     giver, taker, _ = source.nodes
@@ -55,7 +60,8 @@ def long_test_valkey_saves_again_after_its_slot_migration() -> None:
     move(source, Slotcast())
 
 
-def long_test_the_keys_of_an_outdated_dump_are_brought_back() -> None:
+@pytest.mark.long
+def test_the_keys_of_an_outdated_dump_are_brought_back() -> None:
     node = filled(Slotcast(journal=True))
     restart_with(node, "--appendonly", "no")
     node.call("DEL", "list:0")
@@ -66,7 +72,8 @@ def long_test_the_keys_of_an_outdated_dump_are_brought_back() -> None:
     assert_arrived(filled(Redis()), node)
 
 
-def long_test_a_dump_that_cannot_be_kept_is_brought_in() -> None:
+@pytest.mark.long
+def test_a_dump_that_cannot_be_kept_is_brought_in() -> None:
     source = filled(Redis())
     folder = redis_dir(b"redis-ver", b"7.0.0", [("SET", "logged", 1)])
     shutil.copy(saved(source), folder)

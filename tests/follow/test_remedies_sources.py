@@ -2,12 +2,15 @@
 
 import resource
 
+import pytest
+
 from clusters import SLOTS
+from conda_servers import REDIS_6, install_server
 from contents import contents
 from disguises import Disguise
 from harness import BUS_OFFSET, HOST, Cluster, Redis, RedisCluster, Server, Slotcast, follow, new_port, slotcast, wait
 from moves import cut_over, following
-from programs import binary, install_redis_6
+from programs import binary
 from remedies import filled, move, new_folder, taken
 from streams import state
 from test_remedies_files import assert_arrived, in_background
@@ -16,8 +19,9 @@ from workload import library
 USUAL_OPEN_FILES = 1024
 
 
-def long_test_redis_6_is_sent_as_a_file_or_upgraded() -> None:
-    install_redis_6()
+@pytest.mark.long
+def test_redis_6_is_sent_as_a_file_or_upgraded() -> None:
+    install_server(REDIS_6)
     source = filled(Server("redis6", []))
     loaded = Slotcast()
     followed = Slotcast()
@@ -33,7 +37,8 @@ def long_test_redis_6_is_sent_as_a_file_or_upgraded() -> None:
     move(source, followed)
 
 
-def long_test_a_source_without_a_replication_id_is_scanned() -> None:
+@pytest.mark.long
+def test_a_source_without_a_replication_id_is_scanned() -> None:
     source = filled(Redis())
     target = Slotcast()
     url = Disguise(source, "^master_replid").url
@@ -61,7 +66,8 @@ class SilentCluster(Cluster):
         wait("all serve", lambda: all("cluster_state:ok" in node.call("CLUSTER", "INFO") for node in self.nodes))
 
 
-def long_test_more_than_256_masters_are_scanned() -> None:
+@pytest.mark.long
+def test_more_than_256_masters_are_scanned() -> None:
     resource.setrlimit(resource.RLIMIT_NOFILE, (USUAL_OPEN_FILES, resource.getrlimit(resource.RLIMIT_NOFILE)[1]))
     source = SilentCluster(257)
     target = Slotcast()
@@ -78,7 +84,8 @@ def long_test_more_than_256_masters_are_scanned() -> None:
     assert contents(target) == dict.fromkeys(keys, ("string", "2", -1))
 
 
-def long_test_hidden_stream_settings_arrive_by_scan() -> None:
+@pytest.mark.long
+def test_hidden_stream_settings_arrive_by_scan() -> None:
     source = Redis("redis8", "--stream-idmp-maxsize", 7, "--rename-command", "CONFIG", "")
     target = Slotcast()
     flag = taken(r"other stream-idmp-\* settings, add (\S+)", follow(source, target, "--check").ends(0))
@@ -90,7 +97,8 @@ def long_test_hidden_stream_settings_arrive_by_scan() -> None:
     assert state(target, "new")["idmp-maxsize"] == 7
 
 
-def long_test_the_target_gets_the_same_stream_setting() -> None:
+@pytest.mark.long
+def test_the_target_gets_the_same_stream_setting() -> None:
     source = filled(Redis("redis8", "--stream-idmp-maxsize", 7))
     target = Slotcast()
     said = follow(source, target, "--check").ends(0, "have the same setting")
@@ -100,7 +108,8 @@ def long_test_the_target_gets_the_same_stream_setting() -> None:
     assert state(target, "new")["idmp-maxsize"] == 7
 
 
-def long_test_libraries_are_compared_with_the_named_right() -> None:
+@pytest.mark.long
+def test_libraries_are_compared_with_the_named_right() -> None:
     """The remark does not stop a cutover, so a second target shows what the right is worth."""
     source = filled(RedisCluster())
     targets = [Slotcast(), Slotcast()]
@@ -114,7 +123,8 @@ def long_test_libraries_are_compared_with_the_named_right() -> None:
     assert "not compared" not in cut_over(source, targets[1])
 
 
-def long_test_a_scan_gets_the_right_to_touch_nothing() -> None:
+@pytest.mark.long
+def test_a_scan_gets_the_right_to_touch_nothing() -> None:
     source = filled(Redis("redis8", "--maxmemory", "200mb", "--maxmemory-policy", "allkeys-lru"))
     target = Slotcast()
     source.call("ACL", "SETUSER", "default", "-client|no-touch")
@@ -124,7 +134,8 @@ def long_test_a_scan_gets_the_right_to_touch_nothing() -> None:
     move(source, target, "--by-scan")
 
 
-def long_test_what_valkey_does_otherwise_is_scanned() -> None:
+@pytest.mark.long
+def test_what_valkey_does_otherwise_is_scanned() -> None:
     source = Redis("valkey")
     target = Slotcast()
     source.pipeline(("GEOADD", "places", 1, 1, n) for n in range(200))

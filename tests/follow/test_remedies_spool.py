@@ -4,6 +4,8 @@ import random
 import re
 import time
 
+import pytest
+
 from bad_disk import BadDisk
 from caches import MIB, limits
 from contents import contents
@@ -13,7 +15,8 @@ from remedies import filled, move, new_folder, taken
 from test_room import add_pages, obey
 
 
-def long_test_a_small_disk_gets_room_or_is_replaced() -> None:
+@pytest.mark.long
+def test_a_small_disk_gets_room_or_is_replaced() -> None:
     source = filled(Redis())
     target = Slotcast()
     folder = new_folder()
@@ -26,7 +29,8 @@ def long_test_a_small_disk_gets_room_or_is_replaced() -> None:
     move(source, target, "--spool-dir", folder, env=disk.env)
 
 
-def long_test_a_disk_that_refuses_writes_is_replaced() -> None:
+@pytest.mark.long
+def test_a_disk_that_refuses_writes_is_replaced() -> None:
     # With the larger capacity the spool's small writes pass, and only those of a large value's scratch file fail.
     for capacity, complaint in [(1, "cannot be used"), (2 * MIB, "cannot be written")]:
         source = filled(Redis("redis7", "--rdbcompression", "no"))
@@ -41,7 +45,8 @@ def long_test_a_disk_that_refuses_writes_is_replaced() -> None:
         move(source, target, taken(f"{complaint}: No space .* (--spool-dir)", tool.ends(1)), new_folder(), env=disk.env)
 
 
-def long_test_the_spooled_writes_of_a_lost_source_get_room_or_are_given_up() -> None:
+@pytest.mark.long
+def test_the_spooled_writes_of_a_lost_source_get_room_or_are_given_up() -> None:
     for keeps_them in (True, False):
         source = filled(Redis())
         target = Slotcast(*limits(4, "noeviction"))

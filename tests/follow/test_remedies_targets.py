@@ -1,5 +1,7 @@
 """The remedies for a target whose slots are not at rest, or that cannot judge writes."""
 
+import pytest
+
 from disguises import answer
 from harness import Redis, Slotcast, SlotcastCluster, follow, new_port, slotcast, wait
 from moves import cut_over, following
@@ -9,7 +11,8 @@ from test_cutover_advice import Interposer
 from test_remedies_imports import error_of
 
 
-def long_test_the_import_begins_when_slots_have_arrived() -> None:
+@pytest.mark.long
+def test_the_import_begins_when_slots_have_arrived() -> None:
     source = filled(Redis())
     port = new_port()
     target = cluster_of_one("--cluster-shards", 2, "--standalone-port", port)
@@ -24,7 +27,8 @@ def long_test_the_import_begins_when_slots_have_arrived() -> None:
     move(source, target)
 
 
-def long_test_the_tool_itself_tries_again_where_the_server_says_so() -> None:
+@pytest.mark.long
+def test_the_tool_itself_tries_again_where_the_server_says_so() -> None:
     """These states last only moments, so a proxy gives the errors."""
     source = filled(Redis())
     for verb, error in [(b"BEGIN", "Slots of this shard are moving"), (b"SHARDS", "Not all slots have a shard yet")]:
@@ -35,7 +39,8 @@ def long_test_the_tool_itself_tries_again_where_the_server_says_so() -> None:
         assert not refusals
 
 
-def long_test_status_is_asked_when_slots_lack_a_shard() -> None:
+@pytest.mark.long
+def test_status_is_asked_when_slots_lack_a_shard() -> None:
     """A real node answers TRYAGAIN instead of such a list."""
     source = filled(Redis())
     target = Slotcast()
@@ -45,7 +50,8 @@ def long_test_status_is_asked_when_slots_lack_a_shard() -> None:
     move(source, target)
 
 
-def long_test_slots_move_once_the_import_is_aborted_or_finished() -> None:
+@pytest.mark.long
+def test_slots_move_once_the_import_is_aborted_or_finished() -> None:
     source = filled(Redis())
     target = SlotcastCluster()
 
@@ -65,14 +71,16 @@ def long_test_slots_move_once_the_import_is_aborted_or_finished() -> None:
     follow(source, target, "--verify").ends(0, " 0 different, 0 not compared")
 
 
-def long_test_strict_is_left_out_for_a_redis() -> None:
+@pytest.mark.long
+def test_strict_is_left_out_for_a_redis() -> None:
     source = filled(Slotcast())
     target = Redis()
     follow(source, target, "--by-scan", "--strict").ends(1, "leave it out for this target")
     move(source, target, "--by-scan")
 
 
-def long_test_a_target_that_hides_its_version_gets_the_right() -> None:
+@pytest.mark.long
+def test_a_target_that_hides_its_version_gets_the_right() -> None:
     source = filled(Redis())
     target = Slotcast()
     target.call("ACL", "SETUSER", "default", "-info")

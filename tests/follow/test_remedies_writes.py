@@ -2,6 +2,8 @@
 
 import os
 
+import pytest
+
 from details import assert_same_details
 from harness import Redis, RedisCluster, Slotcast, SlotcastCluster, caught_up, follow, slotcast, wait
 from resp import encode, fields
@@ -51,7 +53,8 @@ def test_masters_with_different_libraries_are_made_alike() -> None:
     assert target.call("FCALL", "kept", 0) == 1
 
 
-def long_test_a_missing_command_is_given_up() -> None:
+@pytest.mark.long
+def test_a_missing_command_is_given_up() -> None:
     source = Redis("redis8")
     target = Slotcast()
     tool = following(source, target)
@@ -64,7 +67,8 @@ def long_test_a_missing_command_is_given_up() -> None:
     assert target.call("INCR", "n") == 2
 
 
-def long_test_a_target_of_format_6_is_upgraded() -> None:
+@pytest.mark.long
+def test_a_target_of_format_6_is_upgraded() -> None:
     source = Redis()
     os.environ["SLOTCAST_VERSION"] = "6"
     target = SlotcastCluster(shards=1)

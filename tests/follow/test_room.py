@@ -5,10 +5,11 @@ import subprocess
 import tempfile
 from pathlib import Path
 
+import pytest
+
 from bad_disk import BadDisk, restart_on_bad_disk
 from caches import MIB, PAGE, Target, finish, highest, limits, nodes
 from harness import Process, Redis, Server, Slotcast, SlotcastCluster, caught_up, follow, slotcast, wait
-from programs import Skipped
 
 # This user cannot sample, so the checks take the source's own sizes.
 BLIND = ["--source-user", "blind"]
@@ -72,7 +73,7 @@ def restart_with_memory(node: Server, megabytes: int) -> None:
         node.words = [*prefix, *node.words]
     file.write_text(f"MemTotal: {megabytes * 1024} kB\n")
     if subprocess.run([*prefix, "true"], cwd=node.folder, check=False).returncode:
-        raise Skipped("there are no mount namespaces")
+        pytest.skip("there are no mount namespaces")
     node.restart()
 
 
@@ -134,7 +135,8 @@ def test_keys_that_could_never_be_evicted_get_no_margin() -> None:
     finish(source, target, tool)
 
 
-def long_test_a_scan_makes_room_by_what_the_source_has_dropped() -> None:
+@pytest.mark.long
+def test_a_scan_makes_room_by_what_the_source_has_dropped() -> None:
     source = underestimated()
     target = Slotcast(*limits(4))
     tool = waits(source, target, "--by-scan")
@@ -142,7 +144,8 @@ def long_test_a_scan_makes_room_by_what_the_source_has_dropped() -> None:
     finish(source, target, tool, "--by-scan")
 
 
-def long_test_the_finish_of_a_scan_names_the_size() -> None:
+@pytest.mark.long
+def test_the_finish_of_a_scan_names_the_size() -> None:
     source = underestimated()
     target = Slotcast(*limits(4))
     waits(source, target, "--by-scan").kill()
@@ -151,7 +154,8 @@ def long_test_the_finish_of_a_scan_names_the_size() -> None:
     follow(source, target, "--verify").ends(0, "1000 keys equal")
 
 
-def long_test_the_wait_outlasts_a_failover_and_a_finish() -> None:
+@pytest.mark.long
+def test_the_wait_outlasts_a_failover_and_a_finish() -> None:
     source = underestimated()
     target = SlotcastCluster(*limits(4))
     tool = waits(source, target)
@@ -166,7 +170,8 @@ def long_test_the_wait_outlasts_a_failover_and_a_finish() -> None:
     assert source.info()["sync_full"] == "1"
 
 
-def long_test_the_smallest_follower_counts() -> None:
+@pytest.mark.long
+def test_the_smallest_follower_counts() -> None:
     source = add_pages(Redis(), 4000)
     target = SlotcastCluster(shards=1)
     wait("the cluster is settled", lambda: target.call("CLUSTER", "HEALTH")[0] == "good")
@@ -175,7 +180,8 @@ def long_test_the_smallest_follower_counts() -> None:
     moves_without_waiting(source, target)
 
 
-def long_test_a_full_spool_ends_the_wait() -> None:
+@pytest.mark.long
+def test_a_full_spool_ends_the_wait() -> None:
     source = underestimated()
     target = Slotcast(*limits(4))
     spool = Path(tempfile.mkdtemp())
@@ -190,7 +196,8 @@ def long_test_a_full_spool_ends_the_wait() -> None:
     moves_without_waiting(source, target)
 
 
-def long_test_the_import_waits_for_a_larger_disk() -> None:
+@pytest.mark.long
+def test_the_import_waits_for_a_larger_disk() -> None:
     source = Redis()
     source.pipeline(("SET", number, PAGE * 50) for number in range(1000))
     target = SlotcastCluster(shards=1)

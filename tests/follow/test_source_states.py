@@ -2,6 +2,8 @@
 
 import re
 
+import pytest
+
 from contents import assert_same
 from gate import Gate, no_batch
 from harness import (
@@ -73,7 +75,8 @@ def test_a_new_master_writes_where_the_old_one_sent_messages() -> None:
     idle_failover("redis7")
 
 
-def long_test_idle_failovers_of_each_kind() -> None:
+@pytest.mark.long
+def test_idle_failovers_of_each_kind() -> None:
     idle_failover("redis8")
     idle_failover("valkey")
 
@@ -112,7 +115,8 @@ def test_a_lost_write_among_messages_is_remembered_over_a_restart_of_the_tool() 
     assert_same(new, target)
 
 
-def long_test_the_spool_covers_what_the_new_backlog_lacks() -> None:
+@pytest.mark.long
+def test_the_spool_covers_what_the_new_backlog_lacks() -> None:
     old, target = Redis("redis7", "--repl-backlog-size", "16kb"), Slotcast()
     new, gate = old.new_replica(), Gate(target.port)
     tool = following(old, gate.url)
@@ -135,7 +139,8 @@ def long_test_the_spool_covers_what_the_new_backlog_lacks() -> None:
     assert new.info()["sync_full"] == "0"
 
 
-def long_test_sentinel_deposes_an_idle_master() -> None:
+@pytest.mark.long
+def test_sentinel_deposes_an_idle_master() -> None:
     source, target = Sentinel("redis8", "--repl-ping-replica-period", 1), Slotcast()
     caught_up(source, target, tool := following(source, target))
     source.fail_over(kill=False)
@@ -172,7 +177,8 @@ def test_a_master_that_is_handing_over_is_waited_for() -> None:
     assert new.info()["sync_full"] == "0"
 
 
-def long_test_pings_of_surviving_masters_are_no_writes() -> None:
+@pytest.mark.long
+def test_pings_of_surviving_masters_are_no_writes() -> None:
     source, target = RedisCluster("redis7", "--repl-ping-replica-period", 1), Slotcast()
     caught_up(source, target, following(source, target))
     source.nodes[2].kill()

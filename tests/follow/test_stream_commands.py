@@ -4,6 +4,8 @@ import os
 import random
 from typing import Any
 
+import pytest
+
 from harness import PATIENCE_S, Redis, Server, Slotcast, SlotcastCluster, caught_up, follow, wait
 from resp import Connection, ReplyError, encode, fields
 from streams import FUTURE, LONG_MS, assert_works, fill, send, state
@@ -58,7 +60,8 @@ def test_random_requests_are_answered_as_by_redis() -> None:
     compare_sequences(50)
 
 
-def long_test_many_random_requests_are_answered_as_by_redis() -> None:
+@pytest.mark.long
+def test_many_random_requests_are_answered_as_by_redis() -> None:
     compare_sequences(1000)
 
 
@@ -121,7 +124,8 @@ def test_a_replay_keeps_the_settings_of_its_time() -> None:
     assert [state(node, key)["idmp-duration"] for key in ("plain", "set", "queued", "scripted", "later")] == [900] * 4 + [100]
 
 
-def long_test_they_wait_for_the_last_node_of_an_upgrade() -> None:
+@pytest.mark.long
+def test_they_wait_for_the_last_node_of_an_upgrade() -> None:
     os.environ["SLOTCAST_VERSION"] = "6"
     source, cluster = Redis("redis8"), SlotcastCluster(shards=1)
     del os.environ["SLOTCAST_VERSION"]

@@ -2,6 +2,8 @@
 
 import shutil
 
+import pytest
+
 from details import dump
 from harness import Redis, Side, Slotcast, SlotcastCluster, caught_up, follow, slotcast, wait
 from streams import FUTURE, assert_works, enlarge, fill, send, state
@@ -32,7 +34,8 @@ def test_they_go_back_to_redis() -> None:
     move(Slotcast(), Redis("redis8"), "--by-scan")
 
 
-def long_test_other_defaults_are_warned_of_and_copied_by_scan() -> None:
+@pytest.mark.long
+def test_other_defaults_are_warned_of_and_copied_by_scan() -> None:
     source, target = Redis("redis8", "--stream-idmp-maxsize", 7), Slotcast()
     follow(source, target, "--check").ends(0, "stream-idmp-maxsize 7", "after the cutover")
     tool = follow(source, target, "--by-scan")
@@ -95,7 +98,8 @@ def test_a_backup_has_them_and_loads_in_servers_that_lack_them() -> None:
     back_up(node, "valkey", "valkey")
 
 
-def long_test_they_go_in_parts() -> None:
+@pytest.mark.long
+def test_they_go_in_parts() -> None:
     node, other = Slotcast(), Slotcast()
     fill(node, "s")
     enlarge(node, "s", 11_000, "v" * 500)

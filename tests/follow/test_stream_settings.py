@@ -1,5 +1,7 @@
 """A stream that is created during a move gets the source's `stream-idmp-*` settings, which no replicated command names."""
 
+import pytest
+
 from details import dump
 from harness import Redis, Slotcast, caught_up, follow
 from streams import FUTURE, send, state
@@ -61,6 +63,7 @@ def test_a_stream_without_settings_may_take_the_targets() -> None:
     follow(source, target, "--verify").ends(1, "IDMP settings differ")
 
 
-def long_test_hidden_settings_are_warned_of() -> None:
+@pytest.mark.long
+def test_hidden_settings_are_warned_of() -> None:
     source = Redis("redis8", "--rename-command", "CONFIG", "HIDDEN")
     follow(source, Slotcast(), "--check").ends(0, "does not tell its settings for new streams")

@@ -3,6 +3,8 @@
 import tempfile
 from pathlib import Path
 
+import pytest
+
 from harness import Redis, Slotcast, SlotcastCluster, follow, slotcast
 from test_commands import following
 from test_judging import SHORT_REQUESTS, advised, errors, finish, requests, restart_each
@@ -43,7 +45,8 @@ def test_a_source_that_does_not_describe_its_commands_hides_none() -> None:
     finish(source, target, "--strict")
 
 
-def long_test_a_standalone_port_cures_the_commands_that_it_splits() -> None:
+@pytest.mark.long
+def test_a_standalone_port_cures_the_commands_that_it_splits() -> None:
     source = Redis()
     target = SlotcastCluster()
     restart_each(target, [0, 0, 0])
@@ -56,7 +59,8 @@ def long_test_a_standalone_port_cures_the_commands_that_it_splits() -> None:
     assert not errors(target.standalone_ports[0], application)
 
 
-def long_test_a_tool_that_could_not_judge_is_started_again() -> None:
+@pytest.mark.long
+def test_a_tool_that_could_not_judge_is_started_again() -> None:
     source = Redis()
     target = Slotcast(*SHORT_REQUESTS)
     target.call("ACL", "SETUSER", "default", "-config|get")
@@ -70,7 +74,8 @@ def long_test_a_tool_that_could_not_judge_is_started_again() -> None:
     finish(source, target, "--strict")
 
 
-def long_test_a_follower_calls_no_finished_import_open() -> None:
+@pytest.mark.long
+def test_a_follower_calls_no_finished_import_open() -> None:
     source = Redis()
     target = Slotcast(*SHORT_REQUESTS)
     tool = follow(source, target, "--strict")

@@ -1,14 +1,12 @@
 """The same deployments of Redis 8 and of slotcast: three hosts, one of which has the master."""
 
-import itertools
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 
-from clusters import SLOTS
+from clusters import join_redis, seed_flags
 from harness import HOST, Redis, Server, new_port, wait
 from probe import ask
-from resp import fields
 
 NAME = "mymaster"
 # All keys have this hash tag. Its slot is in the first of three shards.
@@ -82,8 +80,8 @@ class Deployment:
 class QuickSentinel(Server):
     """Discovers its peers quickly, and takes no freeze for a jump of its clock. A shorter PING-PERIOD would make it reject replicas."""
 
-    def launch(self) -> None:
-        super().launch()
+    def wait_ready(self) -> None:
+        super().wait_ready()
         self.call("SENTINEL", "DEBUG", "INFO-PERIOD", 500, "PUBLISH-PERIOD", 200, "TILT-TRIGGER", 600_000)
 
 
@@ -108,17 +106,7 @@ class RedisShard(Deployment):
         super().__init__()
         nodes = [Redis("redis8", "--cluster-enabled", "yes", "--cluster-node-timeout", 2000) for _ in range(3)]
         self.hosts = [Host([node], node.port, node.port) for node in nodes]
-        master, *replicas = nodes
-        master.call("CLUSTER", "ADDSLOTSRANGE", 0, SLOTS - 1)
-        # A replica that shares the highest epoch with its master takes over without raising it, and nobody follows.
-        for epoch, node in enumerate(nodes, 1):
-            node.call("CLUSTER", "SET-CONFIG-EPOCH", epoch)
-        for one, other in itertools.combinations(nodes, 2):
-            one.call("CLUSTER", "MEET", HOST, other.port)
-        for replica in replicas:
-            wait("a replica knows its master", lambda r=replica: r.call("CLUSTER", "REPLICATE", master.call("CLUSTER", "MYID")))
-        wait("the replicas are in sync", lambda: all(replica.is_in_sync() for replica in replicas))
-        wait("the cluster is up", lambda: all(fields(node.call("CLUSTER", "INFO"))["cluster_state"] == "ok" for node in nodes))
+        join_redis(nodes, 1)
 
     def promote(self, host: Host) -> None:
         host.servers[0].call("CLUSTER", "FAILOVER", "TAKEOVER")
@@ -132,7 +120,7 @@ class Nodes(Deployment):
         ports = sorted(new_port() for _ in range(3))
         for port in ports:
             host = Host([], port, port)
-            flags = ["--cluster-enabled", "yes", "--cluster-shards", shards, "--cluster-seeds", *(f"{HOST}:{seed}" for seed in ports)]
+            flags = [*seed_flags(ports), "--cluster-shards", shards]
             if replica_ports:
                 host.replica_port = new_port()
                 flags += ["--replica-port", host.replica_port]

@@ -4,7 +4,7 @@ import shlex
 from typing import Any, NamedTuple
 
 from harness import PATIENCE_S
-from resp import Connection, encode
+from resp import Closed, Connection, encode
 
 
 class Frame(NamedTuple):
@@ -43,19 +43,15 @@ class Probe(Connection):
         return [self.frame() for _ in requests]
 
     def frame(self) -> Frame:
-        line = self.reader.readline().decode(errors="replace")
-        if not line:
+        try:
+            return self.read()
+        except Closed:
             return CLOSED
-        kind = line[0]
-        rest = line[1:-2]
-        if kind in "$*" and rest == "-1":
-            return Frame(kind, None)
-        if kind in "$=":
-            text = self.reader.read(int(rest) + 2)[:-2].decode(errors="replace")
-            return Frame(kind, text.removeprefix("txt:") if kind == "=" else text)
-        if kind in "*~>%":
-            return Frame(kind, [self.frame() for _ in range(int(rest) * (2 if kind == "%" else 1))])
-        return Frame(kind, rest)
+
+    def build(self, kind: str, value: Any) -> Frame:
+        if isinstance(value, bytes):
+            value = value.decode(errors="replace")
+        return Frame(kind, value.removeprefix("txt:") if kind == "=" else value)
 
 
 def parse(text: str) -> list[list[object]]:

@@ -9,7 +9,8 @@ from typing import NamedTuple
 
 import certificates
 from bad_disk import BadDisk, restart_on_bad_disk
-from harness import HOST, Redis, Server, new_port, wait
+from clusters import seed_flags
+from harness import Redis, Server, new_port, wait
 
 DEBUG = ["--enable-debug-command", "yes"]
 
@@ -45,8 +46,7 @@ class Cluster:
         replica_ports = [new_port() for _ in ports]
         # For each port, the one that serves the same with TLS.
         self.tls = {port: new_port() for port in ports + self.standalone + replica_ports}
-        flags = [*DEBUG, "--cluster-enabled", "yes", "--cluster-shards", shards, "--cluster-replace-after", 3600]
-        flags += ["--cluster-seeds", *(f"{HOST}:{seed}" for seed in ports[:3])]
+        flags = [*DEBUG, *seed_flags(ports[:3]), "--cluster-shards", shards, "--cluster-replace-after", 3600]
         flags += [*certificates.flags(certificate_folder()), "--tls-auth-clients", "no"]
         self.nodes = []
         for port, standalone, replica in zip(ports, self.standalone, replica_ports):
