@@ -14,7 +14,8 @@ from concurrent.futures import ThreadPoolExecutor
 import redis
 from slotcast_near_cache import AsyncNearCache, NearCache
 
-from clusters import SingleNode, SlotcastCluster, wait_until
+from clusters import SingleNode, SlotcastCluster
+from waiting import wait_until
 
 IS_LONG = "NEAR_CACHE_LONG" in os.environ
 # Seconds after which something that must happen counts as missing.

@@ -5,13 +5,12 @@ import subprocess
 import sys
 import unittest
 
+import pytest
 from test_versions import installed
-
-from fixtures import IS_LONG
 
 
 class Oldest(unittest.TestCase):
-    @unittest.skipUnless(IS_LONG, "--long")
+    @pytest.mark.long
     def test_django_4_2(self):
         environment = os.environ | {"PYTHONPATH": os.pathsep.join([installed("django==4.2.26"), os.environ["PYTHONPATH"]])}
         del environment["NEAR_CACHE_LONG"]

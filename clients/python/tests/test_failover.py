@@ -1,13 +1,12 @@
 """Nodes that die or freeze, and slots that move. Each fault meets both kinds of cache, at the failing node and at another."""
 
-import unittest
-
+import pytest
 from balancer import Balancer
 from redis.crc import key_slot
 from slotcast_near_cache import NearCache
 
 from clusters import SlotcastCluster
-from fixtures import IS_LONG, Blocking, Case, eventually, shared_cluster, urls
+from fixtures import Blocking, Case, eventually, shared_cluster, urls
 
 
 class Failover(Case):
@@ -78,7 +77,7 @@ class Failover(Case):
         self.fill(cluster)
         self.check_changes_arrive()
 
-    @unittest.skipUnless(IS_LONG, "--long")
+    @pytest.mark.long
     def test_shards_merge_and_divide(self):
         cluster = self.entered(SlotcastCluster(plain=True))
         self.fill(cluster)

@@ -10,6 +10,7 @@ from pathlib import Path
 from fixtures import Case, shared_node, url
 
 PACKAGE = Path(__file__).resolve().parents[1]
+PINS = PACKAGE.parents[1] / "tests/requirements.txt"
 ENVIRONMENT = {name: value for name, value in os.environ.items() if name != "PYTHONPATH" and not name.startswith("GIT_")}
 PIP = [sys.executable, "-m", "pip", "--quiet", "--disable-pip-version-check"]
 
@@ -66,7 +67,7 @@ class Install(Case):
     def install_and_run(self, requirement, program):
         python = self.folder / "venv/bin/python"
         self.call(sys.executable, "-m", "venv", "--without-pip", "venv")
-        self.call(*PIP, "--python", python, "install", "--no-compile", "--constraint", PACKAGE / "tests/requirements.txt", requirement)
+        self.call(*PIP, "--python", python, "install", "--no-compile", "--constraint", PINS, requirement)
         shutil.rmtree(self.repository)
         return self.call(python, "-I", "-c", program, url(self.port), self.key)
 

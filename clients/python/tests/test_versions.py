@@ -4,8 +4,9 @@ import os
 import subprocess
 import sys
 import tempfile
-import unittest
 from pathlib import Path
+
+import pytest
 
 from fixtures import IS_LONG, Case
 
@@ -40,7 +41,7 @@ class Versions(Case):
     def test_the_oldest(self):
         self.check("redis==5.2.0")
 
-    @unittest.skipUnless(IS_LONG, "--long")
+    @pytest.mark.long
     def test_the_others(self):
         for pins in (["redis==5.2.0", HIREDIS], ["redis==6.4.0", HIREDIS], ["redis==7.4.1"]):
             with self.subTest(pins):

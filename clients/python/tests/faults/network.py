@@ -1,112 +1,69 @@
 """Relays between the caches and the nodes' standalone ports. The writer and the nodes do not go through them."""
 
-import socket
-import threading
 import time
-from contextlib import contextmanager, suppress
-from dataclasses import dataclass
+from contextlib import contextmanager
 
-CHUNK_BYTES = 65536
+from proxy import Proxy
+
 PAUSE = 0.02
 # Per pause. That is less than the heartbeats alone take, so a slow stream falls ever further behind, and is never silent.
 SLOW_BYTES = 12
 
 
-@dataclass(eq=False)
-class Link:
-    node: int
-    client: socket.socket
-    server: socket.socket
-    is_stream: bool = False
-    is_held: bool = False
+class Relay(Proxy):
+    def __init__(self, network, port):
+        self.network = network
+        self.streams = set()
+        self.held = set()
+        super().__init__(port)
 
-    def cut(self):
-        for end in (self.client, self.server):
-            with suppress(OSError):
-                end.shutdown(socket.SHUT_RDWR)
+    def pass_requests(self, link):
+        try:
+            for data in self.requests(link):
+                if b"\r\nACK\r\n" in data:
+                    self.streams.add(link)
+                link.server.sendall(data)
+        finally:
+            self.streams.discard(link)
 
-
-def spawn(function, *arguments):
-    thread = threading.Thread(target=function, args=arguments, daemon=True)
-    thread.start()
-    return thread
+    def pass_replies(self, link):
+        for data in self.chunks(link.server):
+            while (text := self.network.held_text) and text in data:
+                self.held.add(link)
+                time.sleep(PAUSE)
+            self.held.discard(link)
+            while data and link in self.streams and self.network.has_slow_streams:
+                link.client.sendall(data[:SLOW_BYTES])
+                data = data[SLOW_BYTES:]
+                time.sleep(PAUSE)
+            link.client.sendall(data)
 
 
 class Network:
     def __init__(self, ports):
         """Takes the standalone port of each node."""
-        self.links = set()
-        # Bytes to and from these nodes wait, and arrive late.
-        self.silent = set()
         self.has_slow_streams = False
         # A reply that contains these bytes waits.
         self.held_text = None
-        self._refused = ()
-        self._ports = ports
-        self._listeners = {node: socket.create_server(("127.0.0.1", 0)) for node in ports}
-        self.addresses = [f"127.0.0.1:{listener.getsockname()[1]}" for listener in self._listeners.values()]
-        for node in ports:
-            spawn(self._accept, node)
+        self.relays = {node: Relay(self, port) for node, port in ports.items()}
+        self.addresses = [relay.address for relay in self.relays.values()]
 
     def followed_nodes(self):
-        return [link.node for link in self.links.copy() if link.is_stream]
+        return [node for node, relay in self.relays.items() for _ in relay.streams.copy()]
 
     def held_replies(self):
-        return sum(link.is_held for link in self.links.copy())
+        return sum(len(relay.held) for relay in self.relays.values())
 
     @contextmanager
     def cut(self, nodes):
-        """Ends the connections to these nodes, and each new one."""
-        self._refused = nodes
-        for link in self.links.copy():
-            if link.node in nodes:
-                link.cut()
+        for node in nodes:
+            self.relays[node].cut()
         try:
             yield
         finally:
-            self._refused = ()
+            for node in nodes:
+                self.relays[node].mend()
 
     def close(self):
-        for listener in self._listeners.values():
-            with listener, suppress(OSError):
-                listener.shutdown(socket.SHUT_RDWR)
-
-    def _accept(self, node):
-        with suppress(OSError):
-            while True:
-                client, _ = self._listeners[node].accept()
-                spawn(self._relay, node, client)
-
-    def _relay(self, node, client):
-        with suppress(OSError), client, socket.create_connection(("127.0.0.1", self._ports[node])) as server:
-            link = Link(node, client, server)
-            self.links.add(link)
-            if node not in self._refused:
-                replies = spawn(self._carry, link, server, self._send_reply)
-                self._carry(link, client, self._send_request)
-                replies.join()
-            self.links.remove(link)
-
-    def _carry(self, link, source, send):
-        with suppress(OSError):
-            source.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            while data := source.recv(CHUNK_BYTES):
-                while link.node in self.silent:
-                    time.sleep(PAUSE)
-                send(link, data)
-        link.cut()
-
-    def _send_request(self, link, data):
-        link.is_stream |= b"\r\nACK\r\n" in data
-        link.server.sendall(data)
-
-    def _send_reply(self, link, data):
-        while (text := self.held_text) and text in data:
-            link.is_held = True
-            time.sleep(PAUSE)
-        link.is_held = False
-        while data and link.is_stream and self.has_slow_streams:
-            link.client.sendall(data[:SLOW_BYTES])
-            data = data[SLOW_BYTES:]
-            time.sleep(PAUSE)
-        link.client.sendall(data)
+        for relay in self.relays.values():
+            relay.close()

@@ -6,8 +6,8 @@ from history import BOUND
 from redis.crc import key_slot
 from trial import NODES, PATIENCE
 
-from clusters import wait_until
 from resp import fields
+from waiting import wait_until
 from workload import RACED
 
 MOVED_SLOTS = 2000
@@ -58,9 +58,10 @@ def frozen_leader(trial):
 
 
 def silent_node(trial):
-    trial.network.silent.add(trial.followed_leader())
+    relay = trial.network.relays[trial.followed_leader()]
+    relay.freeze()
     trial.outlast_bound()
-    trial.network.silent.clear()
+    relay.mend()
 
 
 def cut_from_all_nodes(trial):

@@ -6,10 +6,11 @@ import time
 from contextlib import suppress
 
 from history import BOUND, History, Tally
-from network import Network, spawn
+from network import Network
 
-from clusters import wait_until
-from resp import Connection
+from proxy import spawn
+from resp import ask
+from waiting import wait_until
 from workload import CHANGING, KINDS, LOADED, UNCHANGED, Application, Writer
 
 NODES = (1, 2, 3)
@@ -75,8 +76,7 @@ class Trial:
         return node
 
     def ask(self, *words):
-        with Connection(self.cluster.standalone_port(1)) as connection:
-            return connection.call(*words)
+        return ask(self.cluster.standalone_port(1), *words)
 
     def close(self):
         for application in self.applications:

@@ -8,9 +8,9 @@ import time
 from contextlib import suppress
 
 from history import Checker
-from network import spawn
 from slotcast_near_cache import FOREVER, AsyncNearCache, NearCache, UnavailableError
 
+from proxy import spawn
 from resp import Connection, ReplyError
 
 KINDS = {"threads": NearCache, "asyncio": AsyncNearCache}
