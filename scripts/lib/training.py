@@ -5,28 +5,26 @@ the standalone port, and a full cache that writes snapshots too.
 """
 
 import os
-import subprocess
 import sys
 import tempfile
-import time
-from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass
+from contextlib import ExitStack
 from pathlib import Path
+from typing import TypeVar
 
-import calls
 import certificates
-import documents
-import filters
-import growth
-import shared_connection
-from clusters import SlotcastCluster
-from lasting.cases import ASIDE_1K, ASIDE_32K, CACHE_MIB, SET_1K, SET_1K_P16, Workload
-from lasting.generators import generate
-from measure import Case, Load
-from paired import Request
-from replicated import Eval
-from resp import Connection, encode, fields
-from servers import Kind, Server, free_port
+from benchmarks.driver import repeating
+from benchmarks.generator import EVICTING, Generator, call, fill, generate, plain
+from benchmarks.sections import documents, filters, growth, shared_connection
+from benchmarks.sections.lasting.cases import ASIDE_1K, ASIDE_32K, CACHE_MIB, SET_1K, SET_1K_P16, Workload
+from benchmarks.sections.node import REQUESTS, tls_flags
+from benchmarks.sections.replicated import SCRIPTS, SET
+from benchmarks.setup import Kind, Setup
+from benchmarks.targets import SHARD_PER_NODE, Nodes, Single, Target, ask, is_saving, limited
+from launcher import terminate_all
+from loopback import new_port
+from resp import Connection, encode
+
+T = TypeVar("T", bound=Target)
 
 CORES = sorted(os.sched_getaffinity(0))
 KEYS = 100_000
@@ -40,8 +38,7 @@ JOBS = 2_000
 LASTING_PART = 4
 LASTING_S = 4.0
 # The first one fills the cache.
-LASTING = [Workload("set-32k", ASIDE_32K.value, ASIDE_32K.keys, ("--op", "set")), ASIDE_32K, SET_1K_P16, SET_1K, ASIDE_1K]
-PLAIN = [Case(op, 64, pipeline) for op in ("set", "get") for pipeline in (1, 16)]
+LASTING = [Workload("set-32k", ASIDE_32K.value, ASIDE_32K.keys, "set"), ASIDE_32K, SET_1K_P16, SET_1K, ASIDE_1K]
 DOCUMENT_REQUESTS = [
     "JSON.GET product:####",
     "JSON.GET product:#### $.variants[?(@.stock>40)].colour",
@@ -51,32 +48,27 @@ DOCUMENT_REQUESTS = [
 ]
 
 
-@dataclass(frozen=True)
-class Words:
-    """A load by the generator's own flags."""
-
-    flags: list[str]
-    op: str = "call"
-    name: str = "training"
-
-    def words(self, keys: int, seconds: float) -> list[str | float]:
-        return ["--keys", keys, "--seconds", seconds, *self.flags]
+def in_training(stack: ExitStack, target: T) -> T:
+    """The target's servers are stopped gracefully when the stack closes, since each writes its counts when it exits."""
+    stack.callback(terminate_all, target.servers)
+    target.load_cores = CORES
+    return target
 
 
-def get_and_set(load: Load, port: int, cluster: bool = False) -> None:
-    load.fill(port, KEYS, 64, cluster)
-    for case in PLAIN:
-        load.run(port, case, KEYS, LOAD_S, cluster)
+def get_and_set(setup: Setup, target: Target, **flags: object) -> None:
+    fill(setup, target, KEYS, **flags)
+    for load in plain(("set", "get"), (1, 16)).values():
+        generate(setup, target, load | flags)
 
 
-def small_values(load: Load, port: int) -> None:
-    for request in calls.CALLS.values():
+def small_values(setup: Setup, target: Target) -> None:
+    for request in REQUESTS.values():
         # An empty queue's reply would count as a miss.
         if request[0] != "RPOP":
-            load.run(port, Words(["--op", "call", "--pipeline", "4", "--", *request]), KEYS, LOAD_S / 4)
+            generate(setup, target, call(request, 4) | {"keys": KEYS, "seconds": LOAD_S / 4})
 
 
-def large_values(server: Server) -> None:
+def large_values(server: Target) -> None:
     with Connection(server.port) as connection:
         filled = growth.Filled(server, connection, ELEMENTS)
         filled.send([[*request.split()] for request in growth.BEFORE])
@@ -86,25 +78,22 @@ def large_values(server: Server) -> None:
                 filled.cost_us(filled.requests(case), COMMAND_S)
 
 
-def documents_and_filters(load: Load, port: int) -> None:
-    documents.fill(load, port)
-    filters.fill(load, port)
+def documents_and_filters(setup: Setup, target: Target) -> None:
+    documents.prepared(setup, target)
+    filters.prepared(setup, target)
     # The baselines too, or the benchmark would compare trained commands with untrained ones.
-    requests = [request for pair in documents.PAIRS + filters.PAIRS for request in (pair.measured, pair.baseline)]
-    for request in requests + [Request("training", text) for text in DOCUMENT_REQUESTS]:
-        load.run(port, request, KEYS, LOAD_S / 5)
+    requests = [request for pair, _ in (documents.PAIRS | filters.PAIRS).values() for request in pair.values()]
+    for request in requests + DOCUMENT_REQUESTS:
+        generate(setup, target, call(request.split()) | {"seconds": LOAD_S / 5})
 
 
-def tracked_writes(generator: Path, port: int) -> None:
-    for mode in (["reads", "--again"], ["bcast"], ["stream"]):
-        words = [str(generator), "--server", f"127.0.0.1:{port}", "--op", "track", "--connections", "4", "--mode", *mode]
-        with subprocess.Popen(words, stdout=subprocess.DEVNULL) as trackers:
-            try:
-                Load(generator, CORES).run(port, Case("set", 64, 4), KEYS // 10, LOAD_S)
-                if trackers.poll() is not None:
-                    raise RuntimeError(f"the clients that track by {mode[0]} have ended")
-            finally:
-                trackers.kill()
+def tracked_writes(setup: Setup, target: Target) -> None:
+    for mode in ("reads", "bcast", "stream"):
+        with ExitStack() as stack:
+            trackers = Generator(stack, setup, target, {"op": "track", "connections": 4, "keys": None, "mode": mode, "again": mode == "reads"})
+            generate(setup, target, SET | {"pipeline": 4, "keys": KEYS // 10})
+            if trackers.process.poll() is not None:
+                raise RuntimeError(f"the clients that track by {mode} have ended")
 
 
 def job_queue(producer_port: int, worker_port: int) -> None:
@@ -121,85 +110,70 @@ def job_queue(producer_port: int, worker_port: int) -> None:
 
 def mixed_batches(port: int) -> None:
     for mix in shared_connection.MIXES:
-        shared_connection.run(shared_connection.Port("training", port), shared_connection.batch_of(mix), LOAD_S / 4)
+        shared_connection.send_batches(shared_connection.batch_of(mix), LOAD_S / 4, port)
 
 
-def lasting_load(generator: Path, cluster: SlotcastCluster, workload: Workload, saves: bool) -> None:
-    """If it `saves`, the nodes write one snapshot after the other. Left alone, they might write none in so short a time."""
-    flags = [*workload.flags, "--value", workload.value, "--keys", workload.keys // LASTING_PART, "--seed", int(saves)]
-    with ThreadPoolExecutor() as pool:
-        running = pool.submit(generate, generator, cluster.port(1), LASTING_S, *flags)
-        while saves and not running.done():
-            for node in range(1, cluster.nodes + 1):
-                if fields(cluster.ask(node, "INFO", "persistence"))["rdb_bgsave_in_progress"] == "0":
-                    cluster.ask(node, "BGSAVE")
-            time.sleep(LOAD_S / 4)
-    if (report := running.result())["errors"]:
-        raise RuntimeError(f"{workload.name}: {report['errors']} error replies, first: {report['first_error']}")
+def single_node(stack: ExitStack, setup: Setup) -> None:
+    folder = certificates.make(Path(stack.enter_context(tempfile.TemporaryDirectory())))
+    secure_port = new_port()
+    server = in_training(stack, Single(stack, setup.ours, tls_flags(secure_port, folder), cores=CORES))
+    large_values(server)
+    small_values(setup, server)
+    documents_and_filters(setup, server)
+    get_and_set(setup, server.at(secure_port), tls=folder / "ca.crt")
+    server.call("SAVE")
+    server.call("CONFIG", "SET", "appendonly", "yes")
+    get_and_set(setup, server)
 
 
-def single_node(binary: Path, generator: Path) -> None:
-    load, secure_port = Load(generator, CORES), free_port()
-    with tempfile.TemporaryDirectory() as folder:
-        flags = ["--tls-port", secure_port, "--tls-auth-clients", "no", *certificates.flags(certificates.make(Path(folder)))]
-        with Server(Kind("slotcast", binary), CORES, extra=flags) as server:
-            large_values(server)
-            small_values(load, server.port)
-            documents_and_filters(load, server.port)
-            get_and_set(Load(generator, CORES, ["--tls", f"{folder}/ca.crt"]), secure_port)
-            server.call("SAVE")
-            server.call("CONFIG", "SET", "appendonly", "yes")
-            get_and_set(load, server.port)
+def one_shard(stack: ExitStack, setup: Setup) -> None:
+    nodes = in_training(stack, Nodes(stack, setup.ours, shards=1, plain=True))
+    get_and_set(setup, nodes.at(nodes.port))
+    get_and_set(setup, nodes.standalone(2))
+    for op in ("get", "set"):
+        generate(setup, nodes.standalone(2), SET | {"op": op, "connections": 1})
+    small_values(setup, nodes.standalone(1))
+    for node in (1, 2):
+        job_queue(nodes.port, nodes.standalone(node).port)
+    mixed_batches(nodes.standalone(1).port)
+    tracked_writes(setup, nodes.at(nodes.port))
 
 
-def one_shard(binary: Path, generator: Path) -> None:
-    load = Load(generator, CORES)
-    with SlotcastCluster("--cluster-shards 1", binary=binary, plain=True) as cluster:
-        cluster.wait_all_home(1)
-        get_and_set(load, cluster.port(1))
-        get_and_set(load, cluster.standalone_port(2))
-        for op in ("get", "set"):
-            Load(generator, CORES, connections=1).run(cluster.standalone_port(2), Case(op, 64, 1), KEYS, LOAD_S)
-        small_values(load, cluster.standalone_port(1))
-        for node in (1, 2):
-            job_queue(cluster.port(1), cluster.standalone_port(node))
-        mixed_batches(cluster.standalone_port(1))
-        tracked_writes(generator, cluster.port(1))
+def three_shards(stack: ExitStack, setup: Setup) -> None:
+    nodes = in_training(stack, Nodes(stack, setup.ours, limited(100), shards=SHARD_PER_NODE))
+    get_and_set(setup, nodes)
+    # What runs once for each entry has to be counted about as often as what runs for each request.
+    generate(setup, nodes, SET | {"connections": 6, "seconds": 15 * LOAD_S})
+    for pipeline in (1, 16):
+        generate(setup, nodes, SCRIPTS[f"EVAL many p{pipeline}"])
+    for fill_ack in ("quorum", "leader"):
+        nodes.tell("CONFIG", "SET", "fill-ack", fill_ack)
+        for pipeline in (16, 1):
+            generate(setup, nodes, SET | {"value": 1024, "pipeline": pipeline, "keys": 20 * KEYS, "seconds": 2 * LOAD_S})
+    generate(setup, nodes, call(["SET", "key:############", "value", "PX", "300"], 4) | {"keys": 20 * KEYS})
+    # Snapshots are read, and a log is replayed.
+    nodes.cluster.restart(2)
 
 
-def three_shards(binary: Path, generator: Path) -> None:
-    load = Load(generator, CORES)
-    with SlotcastCluster("--maxmemory 100mb --maxmemory-policy allkeys-lru", binary=binary) as cluster:
-        cluster.wait_all_home()
-        port = cluster.port(1)
-        get_and_set(load, port, cluster=True)
-        # What runs once for each entry has to be counted about as often as what runs for each request.
-        Load(generator, CORES, connections=6).run(port, Case("set", 64, 1), KEYS, 15 * LOAD_S, cluster=True)
-        for pipeline in (1, 16):
-            load.run(port, Eval("many", pipeline), KEYS, LOAD_S, cluster=True)
-        for fill_ack in ("quorum", "leader"):
-            for node in range(1, cluster.nodes + 1):
-                cluster.ask(node, "CONFIG", "SET", "fill-ack", fill_ack)
-            for pipeline in (16, 1):
-                load.run(port, Case("set", 1024, pipeline), 20 * KEYS, 2 * LOAD_S, cluster=True)
-        expiring = Words(["--op", "call", "--pipeline", "4", "--", "SET", "key:############", "value", "PX", "300"])
-        load.run(port, expiring, 20 * KEYS, LOAD_S, cluster=True)
-        # Snapshots are read, and a log is replayed.
-        cluster.restart(2)
+def full_cache(stack: ExitStack, setup: Setup) -> None:
+    """Each load also runs while the nodes write one snapshot after the other. Left alone, they might write none in so short a time."""
+    def save() -> None:
+        for port in nodes.ports:
+            if not is_saving(port):
+                ask(port, "BGSAVE")
 
-
-def full_cache(binary: Path, generator: Path) -> None:
-    flags = f"--maxmemory {CACHE_MIB // LASTING_PART}mb --maxmemory-policy allkeys-lru"
-    with SlotcastCluster(flags, binary=binary, plain=True) as cluster:
-        cluster.wait_all_home()
-        mixed_batches(cluster.standalone_port(1))
-        for workload in LASTING:
-            for saves in (False, True):
-                lasting_load(generator, cluster, workload, saves)
+    nodes = in_training(stack, Nodes(stack, setup.ours, limited(CACHE_MIB // LASTING_PART), shards=SHARD_PER_NODE, plain=True))
+    mixed_batches(nodes.standalone(1).port)
+    for workload in LASTING:
+        load = workload.load(workload.keys // LASTING_PART) | {"seconds": LASTING_S}
+        generate(setup, nodes, load, EVICTING)
+        with repeating(save, LOAD_S / 4):
+            generate(setup, nodes, load | {"seed": 1}, EVICTING)
 
 
 def train(binary: Path, generator: Path) -> None:
-    """Every server is stopped in order, since it writes its counts when it exits."""
+    setup = Setup([Kind("slotcast", binary, is_peer=False)], generator, KEYS, LOAD_S)
     for layout in (single_node, one_shard, three_shards, full_cache):
         print(f"training: {layout.__name__.replace('_', ' ')}", file=sys.stderr)
-        layout(binary, generator)
+        with ExitStack() as stack:
+            layout(stack, setup)

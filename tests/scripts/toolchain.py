@@ -46,6 +46,8 @@ FAKES = {
 TRAINING = """
 
 def train(binary, generator):
+    import subprocess
+
     if "FAKE_TRAINING_FAILS" in os.environ:
         raise RuntimeError("a node has died")
     Path(os.environ["LLVM_PROFILE_FILE"]).write_bytes(subprocess.check_output([binary]))
