@@ -275,11 +275,11 @@ class ScriptedCluster(SlotcastCluster):
 class SingleNode(Server):
     """One server without a cluster: "slotcast", or the system's "redis"."""
 
-    def __init__(self, against, *flags):
+    def __init__(self, against):
         if against == "slotcast":
-            super().__init__(current_build(), flags)
+            super().__init__(current_build())
         else:
-            super().__init__("redis-server", ["--save", "", *flags])
+            super().__init__("redis-server", ["--save", ""])
 
 
 class RedisCluster(Cluster):

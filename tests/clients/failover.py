@@ -17,7 +17,7 @@ import threading
 import time
 from dataclasses import dataclass
 
-from clusters import wait_until
+from waiting import wait_until
 from resp import fields
 
 KILL = "kill -9"

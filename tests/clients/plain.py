@@ -9,14 +9,15 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from clusters import wait_until
 from failover import SETTLE_S, finish_loop, start_loop
+from waiting import wait_until
 
 HERE = Path(__file__).resolve().parent
 ELECTION_S = 30
 
 
-def run_plain(chosen, cluster, tally):
+def run_plain(chosen, cluster):
+    """Each client's verdicts: the test, why it has failed or None, and perhaps a remark."""
     leader = cluster.only_leader()
     followers = [node for node in (1, 2, 3) if node != leader]
     one, other = (f"127.0.0.1:{cluster.standalone_port(node)}" for node in followers)
@@ -38,12 +39,14 @@ def run_plain(chosen, cluster, tally):
             with contextlib.suppress(RuntimeError):  # told below
                 start.result().stdin.close()
         reports = [report_of(start) for start in starts]
+    verdicts = {client: [] for client in chosen}
     for (client, where, _, names), report in zip(loops, reports):
         test = f"through a kill of the leader, {where}"
         if isinstance(report, RuntimeError):
-            tally.line(client.name, test, str(report))
+            verdicts[client].append((test, str(report)))
         else:
-            tally.line(client.name, test, *judge(report, killed if "SENTINELS" in names else None))
+            verdicts[client].append((test, *judge(report, killed if "SENTINELS" in names else None)))
+    return verdicts
 
 
 def report_of(start):

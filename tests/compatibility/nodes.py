@@ -1,22 +1,20 @@
 """Server processes of any version, and a binary-safe client that follows redirects."""
 
 import shutil
-import socket
-import subprocess
 import sys
 import tempfile
-import time
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "scripts/lib"))
 
-from clusters import SLOTS, free_base_port
-from resp import encode, fields
+import resp
+from clusters import SLOTS, seed_flags
+from launcher import Server, terminate_all
+from loopback import OFFSETS, free_base_port
+from resp import fields
+from waiting import PATIENCE_S, wait_until
 
-PATIENCE_S = 60
 REDIRECTS = 5
-REPLICA_PORT_OFFSET = 2000  # free_base_port sees to it that these are free too
-STANDALONE_PORT_OFFSET = 3000
 
 
 def free_addresses(host, count):
@@ -28,33 +26,17 @@ class Failure(Exception):
     """A server did not do what was expected; the text says what it did."""
 
 
-class Connection:
+class Connection(resp.Connection):
     """RESP2. Bytes are Latin-1 strings, so that JSON holds any of them; an error reply is {"error": text}."""
 
-    def __init__(self, address):
-        self.socket = socket.create_connection(address, timeout=PATIENCE_S)
-        self.reader = self.socket.makefile("rb")
-
-    def close(self):
-        self.reader.close()
-        self.socket.close()
-
     def call(self, *words):
-        self.socket.sendall(encode(*(str(word).encode("latin-1") for word in words)))
-        return self.read()
+        return super().call(*(str(word).encode("latin-1") for word in words))
 
-    def read(self):
-        line = self.reader.readline().decode("latin-1")
-        if not line.endswith("\r\n"):
-            raise ConnectionError("the node closed the connection")
-        kind, rest = line[0], line[1:-2]
-        if kind in "$*" and rest == "-1":
-            return None
-        if kind == "$":
-            return self.reader.read(int(rest) + 2)[:-2].decode("latin-1")
-        if kind == "*":
-            return [self.read() for _ in range(int(rest))]
-        return int(rest) if kind == ":" else {"error": rest} if kind == "-" else rest
+    def build(self, kind, value):
+        if kind not in "$+-" or value is None:
+            return super().build(kind, value)
+        text = value.decode("latin-1")
+        return {"error": text} if kind == "-" else text
 
 
 def error_of(reply):
@@ -62,34 +44,31 @@ def error_of(reply):
 
 
 class Nodes:
-    """A cluster, or one single node, in a temporary `folder`: node N, counted from 1, has N/ as its `dir` and logs to N.log."""
+    """A cluster, or one single node, in a temporary `folder`: node N, counted from 1, has N/ as its `dir`."""
 
     def __init__(self, binary, addresses, flags=(), is_cluster=True, has_replica_ports=False, has_standalone_ports=False):
         self.binary, self.addresses, self.is_cluster = binary, addresses, is_cluster
-        seeds = [f"{host}:{port}" for host, port in addresses]
-        self.flags = [*map(str, flags), *(["--cluster-enabled", "yes", "--cluster-seeds", *seeds] if is_cluster else [])]
-        self.replica_ports = {(host, port): port + REPLICA_PORT_OFFSET for host, port in addresses if has_replica_ports}
-        self.standalone_ports = {(host, port): port + STANDALONE_PORT_OFFSET for host, port in addresses if has_standalone_ports}
-        self.processes, self.connections = [], {}
+        seeds = seed_flags([port for _, port in addresses], addresses[0][0])
+        self.flags = [*map(str, flags), *(seeds if is_cluster else [])]
+        self.replica_ports = {(host, port): port + OFFSETS["replica-port"] for host, port in addresses if has_replica_ports}
+        self.standalone_ports = {(host, port): port + OFFSETS["standalone-port"] for host, port in addresses if has_standalone_ports}
+        self.servers = []
+        self.connections = {}
 
     def __enter__(self):
         self.folder = Path(tempfile.mkdtemp(prefix="slotcast-compatibility-"))
         return self
 
     def __exit__(self, *_):
-        self.disconnect()
-        for process in self.processes:
-            process.kill()
-            process.wait()
+        self.close()
         shutil.rmtree(self.folder)
 
     def start(self):
         for number, (host, port) in enumerate(self.addresses, 1):
-            own = ["--bind", host, "--port", str(port), "--dir", self.folder / str(number)]
+            own = ["--dir", self.folder / str(number)]
             own += ["--replica-port", str(self.replica_ports[host, port])] if self.replica_ports else []
             own += ["--standalone-port", str(self.standalone_ports[host, port])] if self.standalone_ports else []
-            with (self.folder / f"{number}.log").open("wb") as log:
-                self.processes.append(subprocess.Popen([self.binary, *own, *self.flags], stdin=subprocess.DEVNULL, stdout=log, stderr=log))
+            self.servers.append(Server(self.binary, [*own, *self.flags], port, host=host, wait=False))
         self.wait("every node serves all slots", lambda: all(map(self.serves, self.addresses)))
 
     def serves(self, address):
@@ -104,33 +83,34 @@ class Nodes:
     def stop(self):
         """Gracefully: only a log that ends so is trusted in the same way after any reboot and on any machine."""
         self.disconnect()
-        for process in self.processes:
-            process.terminate()
-        codes = [process.wait(PATIENCE_S) for process in self.processes]
-        self.processes = []
+        codes = terminate_all(self.servers)
+        self.close()
         if any(codes):
             raise Failure(f"exit codes after SIGTERM: {codes}")
+
+    def close(self):
+        self.disconnect()
+        while self.servers:
+            self.servers.pop().close()
 
     def disconnect(self):
         while self.connections:
             self.connections.popitem()[1].close()
 
     def wait(self, what, condition):
-        deadline = time.monotonic() + PATIENCE_S
-        while time.monotonic() < deadline:
-            for number, process in enumerate(self.processes, 1):
-                if process.poll() is not None:
-                    raise Failure(f"node {number} ended with exit code {process.returncode}: {self.complaint(number)}")
-            try:
-                if condition():
-                    return
-            except ConnectionRefusedError:
-                pass  # It does not listen yet.
-            time.sleep(0.05)
-        raise Failure(f"waited {PATIENCE_S} s until {what}; {[self.complaint(n + 1) for n in range(len(self.addresses))]}")
+        def holds():
+            for number, server in enumerate(self.servers, 1):
+                if not server.is_running():
+                    raise Failure(f"node {number} ended with exit code {server.process.returncode}: {self.complaint(number)}")
+            return condition()
+
+        try:
+            wait_until(what, holds, tolerated=(ConnectionRefusedError,))
+        except TimeoutError as error:
+            raise Failure(f"{error}; {[self.complaint(n + 1) for n in range(len(self.servers))]}") from None
 
     def log(self, number):
-        return (self.folder / f"{number}.log").read_text(errors="replace").splitlines()
+        return self.servers[number - 1].output().splitlines()
 
     def complaint(self, number):
         """The line of a node's log that most likely explains a failure: the first error or warning, or else the last line."""
@@ -145,7 +125,7 @@ class Nodes:
             address = (address[0], self.standalone_ports[address])
         name = (address, tuple(setup))
         if name not in self.connections:
-            self.connections[name] = Connection(address)
+            self.connections[name] = Connection(address[1], address[0], PATIENCE_S)
             if setup and (reply := self.connections[name].call(*setup)) != "OK":
                 raise Failure(f"{' '.join(setup)}: {reply}")
         return self.connections[name].call(*words)

@@ -18,10 +18,9 @@ from typing import Any
 import launcher
 from clusters import SLOTS, is_up, join_redis, route, seed_flags
 from launcher import Process
-from loopback import BUS_OFFSET, HOST, new_port  # noqa: F401
+from loopback import HOST, new_port
 from programs import SLOTCAST, binary
-from resp import fields  # noqa: F401
-from waiting import PATIENCE_S  # noqa: F401
+from waiting import PATIENCE_S  # noqa: F401 (the tests take it from here)
 from waiting import wait_until as wait
 
 MARKS = itertools.count(1)

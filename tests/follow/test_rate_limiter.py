@@ -6,8 +6,8 @@ import signal
 import subprocess
 from pathlib import Path
 
+from conda_servers import INSTALL_S
 from harness import Process, Redis, SlotcastCluster, follow
-from programs import INSTALL_S
 
 PROGRAM = Path(__file__).with_name("rate_limiter")
 USERS = [f"user{n}" for n in range(16)]

@@ -8,7 +8,8 @@ from clusters import SLOTS
 from conda_servers import REDIS_6, install_server
 from contents import contents
 from disguises import Disguise
-from harness import BUS_OFFSET, HOST, Cluster, Redis, RedisCluster, Server, Slotcast, follow, new_port, slotcast, wait
+from harness import HOST, Cluster, Redis, RedisCluster, Server, Slotcast, follow, new_port, slotcast, wait
+from loopback import BUS_OFFSET
 from moves import cut_over, following
 from programs import binary
 from remedies import filled, move, new_folder, taken

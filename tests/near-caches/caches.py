@@ -36,7 +36,7 @@ class Cache:
         return await self.driver.call(self.name, *calls)
 
     async def open(self, options: Json, node_port: int) -> None:
-        port = await self.relay.listen() if self.relay else node_port
+        port = self.relay.port if self.relay else node_port
         await until(lambda: self.connects(port, options))
         if options.get("max_entries") != 0:
             for probe in PROBES:

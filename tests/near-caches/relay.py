@@ -3,112 +3,66 @@
 import asyncio
 import contextlib
 import re
-from dataclasses import dataclass, field
+import threading
 
+from proxy import Link, Proxy
 from resp import encode
 
-CHUNK_BYTES = 1 << 16
 WRITE = re.compile(rb"\r\n(SET|DEL|DELEX|UNLINK|EVAL|EVALSHA)\r\n", re.IGNORECASE)
 DELIVERED = b"the trapped requests are answered"
 
 
-@dataclass(eq=False)
-class Link:
-    """One connection."""
-
-    to_cache: asyncio.StreamWriter
-    to_node: asyncio.StreamWriter
-    # A write, and all that the cache has sent behind it.
-    trapped: bytes = b""
-    delivered: asyncio.Event = field(default_factory=asyncio.Event)
-
-
-class Relay:
+class Relay(Proxy):
     def __init__(self, node_port: int) -> None:
-        self.node_port = node_port
-        self.links: set[Link] = set()
-        self.is_cut = False
+        self.loop = asyncio.get_running_loop()
         self.is_trapping = False
+        # A write, and all that the cache has sent behind it.
+        self.trapped: dict[Link, bytes] = {}
+        self.lock = threading.Lock()
         self.has_trapped = asyncio.Event()
-        self.flowing = asyncio.Event()
-        self.flowing.set()
-
-    async def listen(self) -> int:
-        self.server = await asyncio.start_server(self.serve, "127.0.0.1", 0)
-        return self.server.sockets[0].getsockname()[1]
+        self.deliveries = asyncio.Semaphore(0)
+        self.closed = threading.Event()
+        super().__init__(node_port)
 
     def close(self) -> None:
-        self.server.close()
-        self.cut()
-        for link in self.links:
-            link.to_node.close()
-
-    def cut(self) -> None:
-        self.is_cut = True
-        for link in self.links:
-            link.to_cache.transport.abort()
-        self.flowing.set()
-
-    def freeze(self) -> None:
-        self.flowing.clear()
+        super().close()
+        self.closed.set()
 
     def trap(self) -> None:
         self.is_trapping = True
 
     def mend(self) -> None:
-        self.is_cut = False
-        self.is_trapping = False
-        for link in self.links:
-            link.to_node.write(link.trapped)
-            link.trapped = b""
-        self.flowing.set()
+        with self.lock:
+            self.is_trapping = False
+            for link in list(self.trapped):
+                link.server.sendall(self.trapped.pop(link))
+        super().mend()
 
     async def deliver(self) -> None:
         """Sends what was trapped before a cut, and waits until the node has executed it."""
-        links = [link for link in self.links if link.trapped]
-        if not links:
-            raise AssertionError("no write is trapped")
-        for link in links:
-            link.to_node.write(link.trapped + encode("ECHO", DELIVERED))
-            link.trapped = b""
-            await link.delivered.wait()
+        assert self.trapped, "no write is trapped"
+        for link in list(self.trapped):
+            with self.lock:
+                link.server.sendall(self.trapped.pop(link) + encode("ECHO", DELIVERED))
+            await self.deliveries.acquire()
 
-    async def serve(self, from_cache: asyncio.StreamReader, to_cache: asyncio.StreamWriter) -> None:
-        with contextlib.closing(to_cache):
-            if self.is_cut:
-                return
-            from_node, to_node = await asyncio.open_connection("127.0.0.1", self.node_port)
-            with contextlib.closing(to_node):
-                # A cut may have begun while the node was accepting.
-                if self.is_cut:
-                    return
-                link = Link(to_cache, to_node)
-                self.links.add(link)
-                await asyncio.gather(self.pass_requests(link, from_cache), self.pass_replies(link, from_node))
-                self.links.remove(link)
+    def pass_requests(self, link: Link) -> None:
+        has_trapped = False
+        for chunk in self.requests(link):
+            with self.lock:
+                if link in self.trapped or (self.is_trapping and WRITE.search(chunk)):
+                    self.trapped[link] = self.trapped.get(link, b"") + chunk
+                    has_trapped = True
+                    self.loop.call_soon_threadsafe(self.has_trapped.set)
+                else:
+                    link.server.sendall(chunk)
+        # The node's side stays open for the late delivery.
+        if has_trapped:
+            self.closed.wait()
 
-    async def pass_requests(self, link: Link, reader: asyncio.StreamReader) -> None:
-        while (chunk := await self.read(reader)) and not link.to_cache.is_closing():
-            if link.trapped or (self.is_trapping and WRITE.search(chunk)):
-                link.trapped += chunk
-                self.has_trapped.set()
-            else:
-                link.to_node.write(chunk)
-        if not link.trapped:
-            link.to_node.close()
-
-    async def pass_replies(self, link: Link, reader: asyncio.StreamReader) -> None:
-        while chunk := await self.read(reader):
+    def pass_replies(self, link: Link) -> None:
+        for chunk in self.chunks(link.server):
             if DELIVERED in chunk:
-                link.delivered.set()
-            if not link.to_cache.is_closing():
-                link.to_cache.write(chunk)
-        link.to_cache.close()
-
-    async def read(self, reader: asyncio.StreamReader) -> bytes:
-        try:
-            chunk = await reader.read(CHUNK_BYTES)
-        except ConnectionError:
-            return b""
-        await self.flowing.wait()
-        return chunk
+                self.loop.call_soon_threadsafe(self.deliveries.release)
+            with contextlib.suppress(OSError):
+                link.client.sendall(chunk)

@@ -7,15 +7,10 @@ from typing import Any
 
 from caches import STEP_TIMEOUT_S, Cache, Caches, until
 from cases import Json, Variant, are_expected, call_of, command_of
-from resp import Connection, ReplyError
+from resp import ReplyError, ask
 
 # Unless a case says otherwise, a slow machine is not to look like an outage.
 PATIENT = {"max_staleness": 60, "timeout": 30, "soft_timeout": 30, "load_hard_timeout": 60}
-
-
-def ask(port: int, command: list[str]) -> Any:
-    with Connection(port) as connection:
-        return connection.call(*command)
 
 
 class Execution:
@@ -112,7 +107,7 @@ class Execution:
         await self.check(f"until {cache} get {marker} -> 1 from near")
 
     async def ask_cluster(self, words: list[str]) -> Any:
-        reply = await asyncio.to_thread(ask, self.port, command_of(words, self.key_of))
+        reply = await asyncio.to_thread(ask, self.port, *command_of(words, self.key_of))
         return json.loads(reply) if words[0] == "GET" and reply else reply
 
     async def call(self, cache: str, *calls: Json) -> list[Json]:

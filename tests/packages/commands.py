@@ -3,9 +3,10 @@
 import os
 import subprocess
 import sys
-import time
 from collections.abc import Callable
 from pathlib import Path
+
+import waiting
 
 sys.path.append(str(Path(__file__).resolve().parents[1] / "manual"))
 from blocks import Failure, shell_blocks
@@ -44,10 +45,7 @@ def expect_refusal(done: subprocess.CompletedProcess[str], reason: str) -> None:
 
 
 def wait_until(claim: str, holds: Callable[[], object]) -> None:
-    deadline = time.monotonic() + PATIENCE_S
-    while not holds():
-        expect(time.monotonic() < deadline, f"{claim} within {PATIENCE_S} s")
-        time.sleep(0.2)
+    waiting.wait_until(claim, holds, PATIENCE_S, pause=0.2, tolerated=())
 
 
 def block(page: str, containing: str) -> str:

@@ -15,10 +15,10 @@ from contextlib import ExitStack, closing, suppress
 from functools import partial
 from typing import NamedTuple
 
-from harness import fields, wait
+from harness import wait
 from mixes import CHANNEL, FED, SHARD_CHANNEL, USER, Mix, Request
 from probe import CLOSED, Frame, Probe, ask, error_class, parse
-from resp import encode
+from resp import encode, fields
 from ways import AT_FOLLOWER, CLUSTER_WRITERS, LAYOUTS, ONE_SHARD, STANDALONE, THREE_SHARDS, WITHOUT_REPLICA, Cluster, Site
 
 STEPS = 250

@@ -13,9 +13,9 @@ import signal
 import subprocess
 
 import projects
-from clusters import wait_until
 from deployment import PATIENCE_S
 from resp import ReplyError
+from waiting import wait_until
 
 # So many keys all but certainly reach each of three shards.
 WRITES = 20

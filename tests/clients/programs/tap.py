@@ -1,8 +1,11 @@
 """What the Python programs' tests share: a line a test (TAP), and an exit code that says whether one failed."""
 
 import sys
-import time
 import traceback
+from pathlib import Path
+
+sys.path.append(str(Path(__file__).resolve().parents[3] / "scripts/lib"))
+from waiting import wait_until
 
 TESTS = []
 
@@ -17,10 +20,7 @@ def equal(found, expected):
 
 
 def eventually(condition, what, within=45):
-    end = time.monotonic() + within
-    while not condition():
-        assert time.monotonic() < end, f"not within {within} s: {what}"
-        time.sleep(0.02)
+    wait_until(what, condition, within, pause=0.02, tolerated=())
 
 
 def run():

@@ -1,6 +1,7 @@
 """usage: commands.py    (CLUSTER_NODE=host:port; CLI=valkey-cli: that instead of redis-cli)
 redis-cli and redis-benchmark (Debian's redis-tools) as an operator uses them; one line a test (TAP), exits 1 if one failed."""
 
+import contextlib
 import os
 import re
 import subprocess
@@ -11,7 +12,11 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[3] / "scripts/lib"))
 
-from clusters import free_base_port  # noqa: E402
+from clusters import SingleNode  # noqa: E402
+from launcher import Process, located  # noqa: E402
+from loopback import free_base_port  # noqa: E402
+from resp import ask  # noqa: E402
+from waiting import wait_until  # noqa: E402
 
 CLI = os.environ.get("CLI", "redis-cli")
 HOST, PORT = os.environ["CLUSTER_NODE"].split(":")
@@ -164,21 +169,12 @@ def cluster_info():
 
 
 def cluster_import_takes_another_server_s_keys_over():
-    port = free_base_port(1)
-    with tempfile.TemporaryDirectory() as folder:
-        server = subprocess.Popen(["redis-server", "--port", str(port), "--save", "", "--dir", folder], stdout=subprocess.DEVNULL)
-        try:
-            until = time.monotonic() + LIMIT_S
-            while subprocess.run([CLI, "-p", str(port), "ping"], capture_output=True).stdout != b"PONG\n":
-                assert time.monotonic() < until, "redis-server does not answer"
-                time.sleep(0.05)
-            flush()
-            cli(port=port, typed="".join(f"set import:{i} {i}\n" for i in range(30)) + "zadd import:z 1.5 a\nxadd import:s 1-1 f v\n")
-            cli("--cluster", "import", f"{HOST}:{PORT}", "--cluster-from", f"{HOST}:{port}")
-            equal(cli("dbsize", port=port), "0")
-        finally:
-            server.terminate()
-            server.wait()
+    with SingleNode("redis") as server:
+        port = server.port
+        flush()
+        cli(port=port, typed="".join(f"set import:{i} {i}\n" for i in range(30)) + "zadd import:z 1.5 a\nxadd import:s 1-1 f v\n")
+        cli("--cluster", "import", f"{HOST}:{PORT}", "--cluster-from", f"{HOST}:{port}")
+        equal(cli("dbsize", port=port), "0")
     equal([cli("-c", "get", f"import:{i}") for i in range(30)], [str(i) for i in range(30)])
     equal((cli("-c", "zscore", "import:z", "a"), cli("-c", "xlen", "import:s")), ("1.5", "1"))
 
@@ -283,30 +279,20 @@ def benchmark_against_the_cluster():
 
 def makes_a_cluster_as_the_tutorial_does_and_adds_a_node():
     tutorial = "cluster-enabled yes\ncluster-config-file nodes.conf\ncluster-node-timeout 5000\nappendonly yes\n"
-    base, nodes = free_base_port(4), []
+    base = free_base_port(4)
     ports = range(base, base + 4)
     addresses = [f"127.0.0.1:{port}" for port in ports]
-    with tempfile.TemporaryDirectory() as folder:
-        try:
-            for port in ports:
-                home = os.path.join(folder, str(port))
-                os.mkdir(home)
-                with open(os.path.join(home, "redis.conf"), "w") as file:
-                    file.write(f"port {port}\n{tutorial}")
-                nodes.append(subprocess.Popen([BINARY, "redis.conf"], cwd=home, stdout=subprocess.DEVNULL))
-            deadline = time.monotonic() + LIMIT_S
-            while any(subprocess.run([CLI, "-p", str(port), "ping"], capture_output=True).returncode for port in ports):
-                assert time.monotonic() < deadline, "a node does not answer"
-            made = run(CLI, "--cluster", "create", *addresses[:3], "--cluster-replicas", "0", "--cluster-yes")
-            contains(made, "All nodes agree about slots configuration", "All 16384 slots covered")
-            equal(run(CLI, "-c", "-p", ports[0], "set", "k", "v"), "OK\n")
-            contains(run(CLI, "--cluster", "add-node", addresses[3], addresses[0]), "New node added correctly")
-            while len(run(CLI, "-p", ports[3], "cluster", "nodes").splitlines()) < 4:
-                assert time.monotonic() < deadline, "the node has not joined"
-        finally:
-            for node in nodes:
-                node.kill()
-                node.wait()
+    with tempfile.TemporaryDirectory() as folder, contextlib.ExitStack() as nodes:
+        for port in ports:
+            with open(os.path.join(folder, f"{port}.conf"), "w") as file:
+                file.write(f"port {port}\n{tutorial}")
+            nodes.enter_context(Process("node", [located(BINARY), file.name]))
+        wait_until("the nodes answer", lambda: all(ask(port, "PING") for port in ports), LIMIT_S)
+        made = run(CLI, "--cluster", "create", *addresses[:3], "--cluster-replicas", "0", "--cluster-yes")
+        contains(made, "All nodes agree about slots configuration", "All 16384 slots covered")
+        equal(run(CLI, "-c", "-p", ports[0], "set", "k", "v"), "OK\n")
+        contains(run(CLI, "--cluster", "add-node", addresses[3], addresses[0]), "New node added correctly")
+        wait_until("the node has joined", lambda: len(run(CLI, "-p", ports[3], "cluster", "nodes").splitlines()) >= 4, LIMIT_S)
 
 
 BINARY = os.environ.get("SLOTCAST_BINARY")

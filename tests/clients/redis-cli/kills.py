@@ -12,7 +12,8 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[3] / "scripts/lib"))
 
-from clusters import ScriptedCluster, wait_until
+from clusters import ScriptedCluster
+from waiting import wait_until
 
 BATCH = 100
 LIMIT_S = 60

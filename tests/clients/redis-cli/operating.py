@@ -13,7 +13,8 @@ HERE = Path(__file__).resolve().parent
 sys.path[:0] = [str(HERE.parent / "programs"), str(HERE.parents[2] / "scripts/lib")]
 
 import tap  # noqa: E402
-from clusters import SLOTS, ScriptedCluster, wait_until  # noqa: E402
+from clusters import SLOTS, ScriptedCluster  # noqa: E402
+from waiting import wait_until  # noqa: E402
 from tap import equal  # noqa: E402
 
 CLI = os.environ.get("CLI", "redis-cli")

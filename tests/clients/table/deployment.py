@@ -3,11 +3,12 @@
 import os
 import shutil
 import signal
-import subprocess
 from contextlib import ExitStack
 
-from clusters import free_base_port, wait_until
+from launcher import Process
+from loopback import free_base_port
 from resp import Connection, ReplyError
+from waiting import wait_until
 
 NODES = (1, 2, 3)
 # The node that is killed or frozen. It leads the first shard, the Sentinels name it, and the load balancer prefers it.
@@ -52,7 +53,7 @@ class Deployment:
         if name not in self.bases:
             # A claimed range of ten ports has a free bus port for each, and room for three names.
             taken = len(self.bases) % 3
-            self.bases[name] = list(self.bases.values())[-1] + len(NODES) if taken else free_base_port(9)
+            self.bases[name] = list(self.bases.values())[-1] + len(NODES) if taken else free_base_port(9, offsets=())
         return self.bases[name] + node - 1
 
     def client_port(self, name, node):
@@ -77,19 +78,17 @@ class Deployment:
         return address and int(address[1]) - self.port("standalone", 1) + 1
 
     def launch(self, node, name, words):
-        with (self.folder / f"{name}.log").open("a") as log:
-            # Linux may share the cores out by session, and then the clients' many threads cannot starve a server.
-            process = subprocess.Popen(list(map(str, words)), stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True)
-        self.processes[node].append(process)
+        self.processes[node].append(Process(name, words, log=self.folder / f"{name}.log", own_session=True))
 
     def send(self, node, which):
-        for process in self.processes[node]:
-            process.send_signal(which)
+        for server in self.processes[node]:
+            server.process.send_signal(which)
 
     def stop(self, node, which):
         self.send(node, which)
-        for process in self.processes[node]:
-            process.wait(PATIENCE_S)
+        for server in self.processes[node]:
+            server.process.wait(PATIENCE_S)
+            server.close()
         self.processes[node].clear()
 
     def wait_healthy(self):

@@ -3,10 +3,11 @@ and one of the three servers that the Sentinels watch."""
 
 from functools import partial
 
-from clusters import SLOTS, wait_until
+from clusters import SLOTS
 from deployment import NODES, PATIENCE_S, VICTIM, Deployment
 from programs import binary
 from resp import fields
+from waiting import wait_until
 
 # With the defaults, 15 s in a cluster and 30 s under Sentinel, Redis would lose every comparison by its timeouts alone.
 FAILURE_MS = 1500
