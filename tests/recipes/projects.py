@@ -1,30 +1,15 @@
 """Makes a project of each recipe: a function writes the printed code into an empty folder, and returns the command that runs it."""
 
-import os
 import shutil
-import subprocess
 from pathlib import Path
 
-from workers import BUILD_S, JVM
+from suites import JVM, PYTHON, build
 
 HERE = Path(__file__).resolve().parent
 CLIENTS = HERE.parent / "clients"
-PYTHON = CLIENTS / "redis-py/.venv/bin/python"
 # The folder of tests/clients that pins each package.
 NODE_PACKAGES = {"bullmq": "programs", "connect-redis": "programs", "express": "programs", "express-session": "programs", "redis": "caches"}
 GO_IMPORTS = {"tls.": "crypto/tls", "os.": "os", "time.": "time", "redis.": "github.com/redis/go-redis/v9"}
-
-
-def build(folder, *words):
-    environment = os.environ | {"MAVEN_OPTS": " ".join([*JVM, os.environ.get("MAVEN_OPTS", "")]), "CGO_ENABLED": "0"}
-    subprocess.run(words, cwd=folder, env=environment, check=True, timeout=BUILD_S)
-
-
-def install():
-    build(CLIENTS, CLIENTS / "run", "--install", "--only", "BullMQ", "Celery", "valkey-glide")
-    build(HERE / "java", "mvn", "--batch-mode", "--quiet", "clean", "compile", "dependency:copy-dependencies")
-    # This fills Go's caches. The recipe itself is compiled when the cluster's ports are known.
-    build(HERE / "go", "go", "build", "-buildvcs=false", "-o", os.devnull)
 
 
 def django(folder, code):

@@ -1,4 +1,4 @@
-// Reports a line a test, as tests/clients/run reads them.
+// Reports a line a test, as tests/clients/test_clients.py reads them.
 
 /** @param {AsyncIterable<any>} events */
 export default async function* lines(events) {

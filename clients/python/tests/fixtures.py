@@ -34,7 +34,7 @@ def until_exit(server):
 @functools.cache
 def shared_cluster():
     """Three nodes and three shards. A test that harms it heals it."""
-    cluster = until_exit(SlotcastCluster(plain=True))
+    cluster = until_exit(SlotcastCluster(plain=True, own_session=True))
     cluster.wait_all_home()
     return cluster
 

@@ -150,7 +150,7 @@ class OneShard(ThreeShards):
     @classmethod
     def setUpClass(cls):
         if IS_LONG:
-            cls.cluster = SlotcastCluster("--cluster-shards 1", plain=True)
+            cls.cluster = SlotcastCluster("--cluster-shards 1", plain=True, own_session=True)
             cls.addClassCleanup(cls.cluster.stop)
             cls.cluster.start()
 

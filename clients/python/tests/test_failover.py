@@ -72,14 +72,14 @@ class Failover(Case):
         self.check_changes_arrive()
 
     def test_nodes_without_a_replica_serve_hits_and_changes(self):
-        cluster = self.entered(SlotcastCluster("--cluster-copies 1", plain=True))
+        cluster = self.entered(SlotcastCluster("--cluster-copies 1", plain=True, own_session=True))
         eventually("each shard has one replica", lambda: [len(row[2:]) for row in cluster.ask(1, "CLUSTER", "SLOTS")] == [1] * 3)
         self.fill(cluster)
         self.check_changes_arrive()
 
     @pytest.mark.long
     def test_shards_merge_and_divide(self):
-        cluster = self.entered(SlotcastCluster(plain=True))
+        cluster = self.entered(SlotcastCluster(plain=True, own_session=True))
         self.fill(cluster)
         for count, *force in ((1,), (3, "FORCE")):
             cluster.ask(cluster.only_leader() or 1, "CLUSTER", "ARRANGE", "SHARDS", count, *force)

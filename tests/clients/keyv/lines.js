@@ -1,4 +1,4 @@
-// A reporter for Vitest: a line a test, as tests/clients/run reads them.
+// A reporter for Vitest: a line a test, as tests/clients/test_clients.py reads them.
 export default class Lines {
   onTestCaseResult(test) {
     const { state, errors } = test.result();

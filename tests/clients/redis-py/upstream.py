@@ -21,13 +21,13 @@ FILES = [f"{folder}/test_{family}.py" for folder in ("tests", "tests/test_asynci
 LEFT_OUT = [
     # The option FPHA of JSON.SET.
     "test_json_set_fpha", "test_json_set_fpha_with_nx_xx", "test_json_set_fpha_case_insensitive", "test_json_set_fpha_enum",
-    # Cuckoo filters, count-min sketches, Top-K and t-digests. The last two tests create some beside their Bloom filters.
-    "test_cf_*", "test_cms*", "test_topk*", "test_tdigest_*", "test_create", "test_bf_reserve",
+    # Cuckoo filters, count-min sketches, Top-K and t-digests. The last three tests create some beside their Bloom filters.
+    "test_cf_*", "test_cms*", "test_topk*", "test_tdigest_*", "test_create", "test_bf_reserve", "test_bf_false_flags_are_not_sent",
 ]
 # These ask for version 99.99.99 of the module, so they would be skipped with every server.
 NEVER_RUN_UPSTREAM = ["test_clear", "test_toggle"]
 # In each protocol. Counted, so that no test drops out unnoticed.
-EXPECTED = 148
+EXPECTED = 164
 
 
 def pytest_collection_modifyitems(items: list[pytest.Function]) -> None:

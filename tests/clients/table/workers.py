@@ -19,29 +19,15 @@ import os
 import subprocess
 from pathlib import Path
 
+from suites import JVM, PYTHON
+
 HERE = Path(__file__).resolve().parent
-BUILD_S = 1800
-# A JVM that compiles cheaply and collects on one thread leaves the cores to the nodes.
-JVM = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xms256m", "-Xmn64m", "-XX:MetaspaceSize=256m"]
 COMMANDS = {
     "java": ["java", *JVM, "-cp", f"{HERE}/java/target/classes:{HERE}/java/target/dependency/*", "table.Worker"],
     "go": [HERE / "go/target/worker"],
-    "python": [HERE.parent / "redis-py/.venv/bin/python", HERE / "python/worker.py"],
+    "python": [PYTHON, HERE / "python/worker.py"],
     "node": ["node", HERE / "node/worker.mjs"],
 }
-
-
-def build():
-    """Downloads the Java and Go clients and compiles their workers."""
-    maven = ["mvn", "--batch-mode", "--quiet", "clean", "compile", "dependency:copy-dependencies"]
-    environment = os.environ | {"MAVEN_OPTS": " ".join([*JVM, os.environ.get("MAVEN_OPTS", "")]), "CGO_ENABLED": "0"}
-    for folder, words in (("java", maven), ("go", ["go", "build", "-buildvcs=false", "-o", "target/worker"])):
-        subprocess.run(words, cwd=HERE / folder, env=environment, check=True, timeout=BUILD_S)
-
-
-def install_packages():
-    """The Python and Node clients are those of the other client tests."""
-    subprocess.run([HERE.parent / "run", "--install", "--only", "ioredis 6", "valkey-glide", "recipes"], check=True, timeout=BUILD_S)
 
 
 def trusting(authority):

@@ -4,5 +4,5 @@ import "github.com/redis/go-redis/v9"
 
 // connect lets the package compile for the linters. The test replaces this file with the recipe.
 func connect() *redis.ClusterClient {
-	panic("run tests/recipes/run")
+	panic("run scripts/pytest tests/recipes")
 }

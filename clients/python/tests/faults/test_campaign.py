@@ -41,7 +41,7 @@ def pytest_generate_tests(metafunc):
 
 @pytest.fixture(scope="module")
 def cluster():
-    with SlotcastCluster(plain=True) as cluster:
+    with SlotcastCluster(plain=True, own_session=True) as cluster:
         cluster.wait_all_home()
         yield cluster
 
