@@ -43,7 +43,7 @@ class Case:
         return not disturbs and not self.mentions("close", "drop", "waiting", "dropped", "errors")
 
 
-@dataclass
+@dataclass(eq=False)
 class Variant:
     """A case, the kinds of its caches `a` and `b`, and where they get its policy."""
 

@@ -1,24 +1,22 @@
-#!/usr/bin/env python3
 """Runs the table of behaviour on every near cache, against three real nodes. README.md describes the table."""
 
-import argparse
 import asyncio
 import contextlib
 import itertools
 import os
 import subprocess
 import sys
-import time
 from collections.abc import Iterator
 from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "scripts/lib"))
+import pytest
 
 from caches import PROBES, Caches
 from cases import Variant, read_cases
 from clusters import ROOT, SlotcastCluster
 from driver import started
-from steps import Execution, ask
+from resp import ask
+from steps import Execution
 
 HERE = Path(__file__).resolve().parent
 KINDS = ["rust", "node", "threads", "asyncio"]
@@ -50,70 +48,49 @@ def rust_driver() -> Path:
     return Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")) / "debug" / RUST_DRIVER
 
 
-def prepare_driver(kind: str) -> list[str | Path]:
-    """Installs what a driver needs, and returns its command."""
+def driver_command(kind: str) -> list[str | Path]:
     if kind == "rust":
         return [rust_driver()]
     if kind == "node":
-        if not (ROOT / "clients/node/node_modules").exists():
-            subprocess.run(["npm", "ci", "--no-audit", "--no-fund", "--loglevel=error"], cwd=ROOT / "clients/node", check=True)
         return ["node", HERE / "drivers/node.mjs"]
-    python = [ROOT / "clients/python/tests/run", "python"]
-    subprocess.run([*python, "-c", "import slotcast_near_cache"], check=True)
-    return [*python, HERE / "drivers/python.py", kind]
+    return ["env", f"PYTHONPATH={ROOT}/clients/python/src", sys.executable, HERE / "drivers/python.py", kind]
 
 
-async def passes(execution: Execution, room: asyncio.Semaphore) -> bool:
-    began = time.monotonic()
-    try:
-        failure = await execution.run()
-    finally:
-        room.release()
-    name = execution.variant
-    print(f"FAILED {name}\n    {failure}" if failure else f"ok {time.monotonic() - began:4.1f} s  {name}", flush=True)
-    return not failure
-
-
-async def count_passes(executions: list[Execution], at_once: int) -> int:
+async def run_spaced(executions: list[Execution], at_once: int) -> dict[Variant, str | None]:
     room = asyncio.Semaphore(at_once)
-    tasks = []
+    tasks = {}
     for execution in executions:
         await room.acquire()
-        tasks.append(asyncio.create_task(passes(execution, room)))
+        tasks[execution.variant] = task = asyncio.create_task(execution.run())
+        task.add_done_callback(lambda _: room.release())
         await asyncio.sleep(SPACING_S)
-    return sum(await asyncio.gather(*tasks))
+    return {variant: await task for variant, task in tasks.items()}
 
 
-async def run_all(variants: list[Variant], commands: dict[str, list[str | Path]], ports: list[int]) -> int:
-    """Returns how many have passed."""
+async def run_all(variants: list[Variant], commands: dict[str, list[str | Path]], ports: list[int]) -> dict[Variant, str | None]:
     async with contextlib.AsyncExitStack() as stack:
         drivers = {kind: await stack.enter_async_context(started(command)) for kind, command in commands.items()}
         caches = Caches(drivers, ports)
         executions = [Execution(number, variant, caches) for number, variant in enumerate(variants)]
         sharing = [execution for execution in executions if execution.case.can_share_caches]
         others = [execution for execution in executions if not execution.case.can_share_caches]
-        return await count_passes(sharing, SHARING_AT_ONCE) + await count_passes(others, OTHERS_AT_ONCE)
+        return await run_spaced(sharing, SHARING_AT_ONCE) | await run_spaced(others, OTHERS_AT_ONCE)
 
 
-def main() -> int:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("texts", nargs="*", metavar="TEXT", help="only the cases whose names contain one of these")
-    parser.add_argument("--cache", action="append", choices=KINDS, help="only this near cache; may be repeated")
-    arguments = parser.parse_args()
-    texts = arguments.texts or [""]
-    variants = [variant for variant in variants_of(arguments.cache or KINDS) if any(text in str(variant) for text in texts)]
-    if not variants:
-        parser.error("no case has such a name")
-    commands = {kind: prepare_driver(kind) for kind in KINDS if any(kind in (variant.a, variant.b) for variant in variants)}
-    with SlotcastCluster("--cluster-shards 3", plain=True) as cluster:
+@pytest.fixture(scope="module")
+def failures(selected):
+    """Why each variant has failed, or None. They run together, because they share drivers and caches."""
+    variants = selected("variant")
+    commands = {kind: driver_command(kind) for kind in KINDS if any(kind in (variant.a, variant.b) for variant in variants)}
+    with SlotcastCluster("--cluster-shards 3", plain=True, own_session=True) as cluster:
         cluster.wait_all_home()
         ports = [cluster.standalone_port(node) for node in (1, 2, 3)]
         for probe in PROBES:
-            ask(ports[0], ["SET", probe, "0"])
-        passed = asyncio.run(run_all(variants, commands, ports))
-    print(f"{passed} passed, {len(variants) - passed} failed")
-    return int(passed < len(variants))
+            ask(ports[0], "SET", probe, "0")
+        return asyncio.run(run_all(variants, commands, ports))
 
 
-if __name__ == "__main__":
-    sys.exit(main())
+@pytest.mark.parametrize("variant", list(variants_of(KINDS)), ids=str)
+def test_case(variant, failures):
+    if failure := failures[variant]:
+        pytest.fail(failure, pytrace=False)

@@ -1,27 +1,13 @@
-#!/usr/bin/env python3
 """Lets a slotcast and a Redis exchange values of every type and size: what one dumps the other restores, and back. Then each
-starts with the file that the other has saved.
+starts with the file that the other has saved."""
 
-    tests/golden/exchange --start target/release/slotcast [--with valkey-server]
-
-`--with` names the other server's program, redis-server if it isn't given. Exits 1 if a value is another one afterwards."""
-
-import argparse
-import contextlib
-import importlib.machinery
-import importlib.util
-import pathlib
 import random
 import re
-import sys
-import tempfile
-import time
 
-LOADER = importlib.machinery.SourceFileLoader("differential", str(pathlib.Path(__file__).with_name("differential")))
-SPEC = importlib.util.spec_from_loader("differential", LOADER)
-differential = importlib.util.module_from_spec(SPEC)
-sys.dont_write_bytecode = True
-LOADER.exec_module(differential)
+import pytest
+
+from player import differential
+from waiting import wait_until
 
 SIZES = [1, 3, 130, 600, 3000]
 CHUNK = 500  # elements of a request
@@ -90,66 +76,43 @@ def fill(server):
     keys = []
     for words in requests():
         reply = server.ask(words)
-        if reply.startswith("(error)"):
-            raise SystemExit(f"{words[:3]}: {reply}")
+        assert not reply.startswith("(error)"), words[:3]
         key = words[2 if words[0] == "XGROUP" else 1]
         if words[0] != "XREADGROUP" and key not in keys:
             keys.append(key)
     return keys
 
 
-def inherit(giver, heir):
-    """Starts one program with the file that the other has saved; how many values there are, and how many are others."""
-    with tempfile.TemporaryDirectory() as folder:
-        place = ["--dir", folder]
-        with differential.started([*giver, *place]) as port:
-            server = differential.Server(port)
-            keys = fill(server)
-            server.ask(["PEXPIREAT", keys[0], "99999999999999"])
-            contents = {key: content(server, key) for key in keys}
-            if server.ask(["SAVE"]) != "OK":
-                raise SystemExit(f"{giver[0]} does not save")
-        with differential.started([*heir, *place]) as port:
-            server = differential.Server(port)
-            while server.ask(["PING"]) != "PONG":  # it is loading
-                time.sleep(0.02)
-            others = [key for key in keys if content(server, key) != contents[key]]
-            if server.ask(["PEXPIRETIME", keys[0]]) != "(integer) 99999999999999":
-                others.append(f"the deadline of {keys[0]}")
-    for key in others:
-        print(f"{key} is another one in the file that {giver[0]} has saved")
-    return len(keys), len(others)
+@pytest.fixture(params=["to slotcast", "from slotcast"])
+def commands(request, server_binary, options):
+    """Those that start the source and the target."""
+    pair = [[options.other, *differential.REDIS[1:]], [server_binary, *differential.MEMORY_ONLY]]
+    return pair if request.param == "to slotcast" else pair[::-1]
 
 
-def exchange(giver, taker):
-    """All values there and back; how many there are, and how many are others."""
-    for server in (giver, taker):
-        server.ask(["FLUSHALL"])
-    keys, wrong = fill(giver), 0
-    for key in keys:
-        replies = carry(giver, taker, key, key), carry(taker, giver, key, f"back:{key}")
-        contents = [content(giver, key), content(taker, key), content(giver, f"back:{key}")]
-        if replies != ("OK", "OK") or contents[0] != contents[1] or contents[0] != contents[2]:
-            wrong += 1
-            print(f"{key}: {replies}", *(f"  {str(text)[:300]}" for text in contents), sep="\n")
-    return len(keys), wrong
+def test_a_saved_file_is_loaded(commands, tmp_path):
+    source, target = commands
+    with differential.started([*source, "--dir", tmp_path]) as port:
+        server = differential.Server(port)
+        keys = fill(server)
+        server.ask(["PEXPIREAT", keys[0], "99999999999999"])
+        contents = {key: content(server, key) for key in keys}
+        assert server.ask(["SAVE"]) == "OK"
+    with differential.started([*target, "--dir", tmp_path]) as port:
+        server = differential.Server(port)
+        wait_until("the file is loaded", lambda: server.ask(["PING"]) == "PONG")
+        assert not [key for key in keys if content(server, key) != contents[key]]
+        assert server.ask(["PEXPIRETIME", keys[0]]) == "(integer) 99999999999999"
 
 
-def main():
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--start", metavar="SLOTCAST", required=True)
-    parser.add_argument("--with", metavar="PROGRAM", dest="other", default="redis-server")
-    options = parser.parse_args()
-    with contextlib.ExitStack() as stack:
-        commands = ([options.other, *differential.REDIS[1:]], [options.start, *differential.MEMORY_ONLY])
-        ports = [stack.enter_context(differential.started(command)) for command in commands]
-        redis, slotcast = (differential.Server(port) for port in ports)
-        counts = [exchange(redis, slotcast), exchange(slotcast, redis)]
-    counts += [inherit(*commands), inherit(*reversed(commands))]
-    values, wrong = (sum(column) for column in zip(*counts))
-    print(f"{values} values exchanged with {options.other}, {wrong} are others")
-    sys.exit(wrong > 0)
-
-
-if __name__ == "__main__":
-    main()
+def test_dumps_go_there_and_back(commands):
+    with differential.started(commands[0]) as source_port, differential.started(commands[1]) as target_port:
+        source = differential.Server(source_port)
+        target = differential.Server(target_port)
+        for key in fill(source):
+            assert carry(source, target, key, key) == "OK"
+            assert carry(target, source, key, f"back:{key}") == "OK"
+            contents = [content(source, key), content(target, key), content(source, f"back:{key}")]
+            # Not an assert, for which pytest would compute the difference of megabytes.
+            if contents.count(contents[0]) != len(contents):
+                pytest.fail("\n".join([key, *(str(text)[:300] for text in contents)]))

@@ -23,16 +23,16 @@ def packaged(checkout: Checkout, flags: str = "", **variables: str) -> tuple[str
     return done.stdout.strip(), done.stderr
 
 
-def a_package_has_profile_guidance_unless_told_not_to(folder: Path) -> None:
-    checkout = for_packaging(folder)
+def test_a_package_has_profile_guidance_unless_told_not_to(tmp_path: Path) -> None:
+    checkout = for_packaging(tmp_path)
     for flags, expected, builds in (("", GUIDED, 3), ("--no-pgo", PLAIN, 1), ("--binary target/release/slotcast", PLAIN, 0)):
         how, said = packaged(checkout, flags)
         assert (how, len(checkout.calls("builds"))) == (expected, builds), (flags, how, said)
         assert WARNING not in said, said
 
 
-def a_package_names_missing_tools_and_builds_without(folder: Path) -> None:
-    checkout = for_packaging(folder)
+def test_a_package_names_missing_tools_and_builds_without(tmp_path: Path) -> None:
+    checkout = for_packaging(tmp_path)
 
     def expect_fallback(*reasons: str, **variables: str) -> None:
         how, said = packaged(checkout, **variables)
@@ -49,8 +49,8 @@ def a_package_names_missing_tools_and_builds_without(folder: Path) -> None:
     expect_fallback("Python 3.10 or later is missing")
 
 
-def a_failed_training_gives_no_package(folder: Path) -> None:
-    checkout = for_packaging(folder)
+def test_a_failed_training_gives_no_package(tmp_path: Path) -> None:
+    checkout = for_packaging(tmp_path)
     done = checkout.shell("scripts/package tar", FAKE_TRAINING_FAILS="1")
     assert done.returncode == 1 and "a node has died" in done.stderr and "--no-pgo" in done.stderr, done
     assert not (checkout.root / "target/packages").exists()
@@ -66,8 +66,8 @@ def build_stage(checkout: Checkout, **variables: str) -> subprocess.CompletedPro
     return checkout.shell(script.replace(" /slotcast ", " ./slotcast ") + " && ./slotcast", **defaults | variables)
 
 
-def the_image_has_profile_guidance_unless_told_not_to(folder: Path) -> None:
-    checkout = Checkout(folder)
+def test_the_image_has_profile_guidance_unless_told_not_to(tmp_path: Path) -> None:
+    checkout = Checkout(tmp_path)
     done = build_stage(checkout)
     assert done.stdout.strip() == GUIDED, done
     assert "rustup component add llvm-tools" in checkout.calls("installs")
@@ -77,17 +77,8 @@ def the_image_has_profile_guidance_unless_told_not_to(folder: Path) -> None:
     assert done.returncode == 1 and "yes or no" in done.stderr, done
 
 
-def the_image_builds_without_tools_that_do_not_install(folder: Path) -> None:
-    checkout = Checkout(folder)
+def test_the_image_builds_without_tools_that_do_not_install(tmp_path: Path) -> None:
+    checkout = Checkout(tmp_path)
     (checkout.programs / "llvm-profdata").unlink()
     done = build_stage(checkout, FAKE_RUSTUP_STATUS="1")
     assert done.stdout.strip() == PLAIN and WARNING in done.stderr, done
-
-
-TESTS = (
-    a_package_has_profile_guidance_unless_told_not_to,
-    a_package_names_missing_tools_and_builds_without,
-    a_failed_training_gives_no_package,
-    the_image_has_profile_guidance_unless_told_not_to,
-    the_image_builds_without_tools_that_do_not_install,
-)

@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Runs the tests of each released Node package, taken from git history, against today's package and server.
 
 released.json names the tests that must fail, in two lists:
@@ -14,7 +13,6 @@ Its third list, `patches`, is for a test's setup, such as a fault injected into 
 A patch replaces the lines `old`, which must occur exactly once, by `new`. It may not touch an assertion, and the test must pass.
 """
 
-import argparse
 import contextlib
 import json
 import os
@@ -22,12 +20,11 @@ import re
 import shutil
 import signal
 import subprocess
-import sys
 import tempfile
-from collections import Counter
-from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
+
+import pytest
 
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parents[1]
@@ -36,10 +33,6 @@ PACKAGE = "clients/node"
 RELEASES = ["f7ac1599", "77f6eb7d", "a487078", "da698b5", "b7f51aa", "d84f264"]
 FILE_TIMEOUT_SECONDS = 600
 PRIVATE_IMPORT = re.compile(r'^import (\{[\w, ]+\}) from ("\.\./src/(?!(?:cache|keyv|next)\.js)\w+\.js");$', re.MULTILINE)
-LABELS = {"passed": "ok -", "failed": "not ok -", "skipped": "SKIPPED", "corrected": "corrected -", "private": "private -"}
-
-# A key of LABELS, and what it is about.
-Verdict = tuple[str, str]
 
 
 @dataclass
@@ -85,7 +78,7 @@ def read_expected() -> list[ExpectedFailure]:
     entries = [ExpectedFailure(kind, **entry) for kind in ("corrected", "private") for entry in lists[kind]]
     for entry in entries:
         if not (entry.why and entry.fails_with and entry.releases and set(entry.releases) <= set(RELEASES)):
-            sys.exit(f"released.json: {entry.test!r} needs `why`, `fails_with`, and `releases` out of {RELEASES}")
+            raise ValueError(f"released.json: {entry.test!r} needs `why`, `fails_with`, and `releases` out of {RELEASES}")
     return entries
 
 
@@ -98,15 +91,13 @@ def apply_patches(release: str, folder: Path) -> None:
         text = file.read_text()
         old = "\n".join(patch.old)
         if text.count(old) != 1 or re.search(r"\b(assert|eventually)\b", old):
-            sys.exit(f"released.json: a patch must match {patch.file} of {release} once, and no assertion:\n{old}")
+            raise ValueError(f"released.json: a patch must match {patch.file} of {release} once, and no assertion:\n{old}")
         file.write_text(text.replace(old, "\n".join(patch.new)))
 
 
 def copy_package(folder: Path) -> Path:
     """Puts today's package into a folder, with the parts of the repository that tests reach by relative paths."""
     source = ROOT / PACKAGE
-    if not (source / "node_modules").exists():
-        subprocess.run(["npm", "ci", "--no-audit", "--no-fund", "--silent"], cwd=source, check=True)
     shutil.copytree(source, folder / PACKAGE, ignore=shutil.ignore_patterns("node_modules", "test"))
     for shared in (f"{PACKAGE}/node_modules", "scripts", "crates"):
         (folder / shared).symlink_to(ROOT / shared)
@@ -115,11 +106,11 @@ def copy_package(folder: Path) -> Path:
 
 def extract_tests(tree: str, folder: Path) -> None:
     """Private imports become dynamic, so that a name that is gone fails only the tests that use it, not their whole file."""
-    shutil.rmtree(folder, ignore_errors=True)
     folder.mkdir()
     subprocess.run(["tar", "-xm", "-C", folder], input=git("archive", tree), check=True)
     # The servers are today's, and only today's way to start them claims its ports and waits until their leaders have settled.
-    shutil.copy(ROOT / PACKAGE / "test/cluster.js", folder)
+    for name in ("cluster.js", "servers.js", "proxy.js", "eventually.js"):
+        shutil.copy(ROOT / PACKAGE / "test" / name, folder)
     for file in folder.glob("*.test.js"):
         file.write_text(PRIVATE_IMPORT.sub(r"const \1 = await import(\2).catch(() => ({}));", file.read_text()))
 
@@ -134,12 +125,10 @@ def run_file(file: Path, listed: tuple[str, ...]) -> list[Outcome]:
 
 
 def run_tests(file: Path, pattern: str) -> list[Outcome]:
-    target = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target"))
-    binary = Path(os.environ.get("SLOTCAST_BINARY", target / "quick/slotcast")).resolve()
     options = [f"--test-timeout={FILE_TIMEOUT_SECONDS * 1000}", f"--test-reporter={HERE / 'released_reporter.mjs'}"]
     command = ["node", "--test", *options, f"--test-name-pattern={pattern}", str(file)]
     with tempfile.TemporaryDirectory() as data:
-        env = {**os.environ, "SLOTCAST_BINARY": str(binary), "TMPDIR": data}
+        env = {**os.environ, "TMPDIR": data}
         node = subprocess.Popen(command, cwd=file.parents[1], env=env, stdout=subprocess.PIPE, start_new_session=True)
         try:
             output, _ = node.communicate()
@@ -155,66 +144,38 @@ def run_tests(file: Path, pattern: str) -> list[Outcome]:
     return outcomes
 
 
-def judge(outcome: Outcome, expected: ExpectedFailure | None) -> Verdict:
-    if outcome.is_skipped:
-        return "skipped", outcome.name
-    if outcome.failure is None:
-        return ("failed", f"{outcome.name}: it passes, but released.json lists it") if expected else ("passed", outcome.name)
-    if expected and expected.fails_with in outcome.failure:
-        return expected.kind, f"{outcome.name}: {expected.why}"
-    return "failed", f"{outcome.name}: {outcome.failure}"
-
-
-def judge_file(outcomes: list[Outcome], expected: dict[str, ExpectedFailure]) -> Iterator[Verdict]:
-    for outcome in outcomes:
-        yield judge(outcome, expected.get(outcome.name))
-    for name in sorted(expected.keys() - {outcome.name for outcome in outcomes}):
-        yield "failed", f"{name}: released.json lists it, but no such test has run"
-
-
-def run_releases(releases: list[str], filters: list[str], package: Path) -> Iterator[Verdict]:
+def released_files():
     entries = read_expected()
     # Releases with the same test folder share one run of each file.
-    done: set[tuple[str, str, tuple[str, ...]]] = set()
-    tests = package / "test"
-    for release in releases:
+    done = set()
+    for release in RELEASES:
         tree = tests_tree(release)
         if tree is None:
-            yield "skipped", f"the tests of {release}: this clone lacks that commit"
+            yield pytest.param(release, None, {}, id=release, marks=pytest.mark.skip(reason="this clone lacks that commit"))
             continue
-        extract_tests(tree, tests)
-        apply_patches(release, tests)
         listed = [entry for entry in entries if release in entry.releases]
-        for name in sorted({file.name for file in tests.glob("*.test.js")} | {entry.file for entry in listed}):
-            if filters and not any(part in name for part in filters):
-                continue
+        files = {name for name in git("ls-tree", "--name-only", tree).decode().splitlines() if name.endswith(".test.js")}
+        for name in sorted(files | {entry.file for entry in listed}):
             expected = {entry.test: entry for entry in listed if entry.file == name}
             run = (tree, name, tuple(expected))
-            if run in done:
-                continue
-            done.add(run)
-            for kind, text in judge_file(run_file(tests / name, tuple(expected)), expected):
-                yield kind, f"{release} {name}: {text}"
+            if run not in done:
+                done.add(run)
+                yield pytest.param(release, name, expected, id=f"{release} {name}")
 
 
-def main() -> int:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--release", action="append", choices=RELEASES, help="only this release; may be repeated")
-    parser.add_argument("--file", action="append", default=[], help="only test files whose name contains this; may be repeated")
-    arguments = parser.parse_args()
-    signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that the servers are stopped
-    counts: Counter[str] = Counter()
-    with tempfile.TemporaryDirectory(prefix="slotcast-released-") as folder:
-        for kind, text in run_releases(arguments.release or RELEASES, arguments.file, copy_package(Path(folder))):
-            counts[kind] += 1
-            print(LABELS[kind], text, flush=True)
-    if not counts:
-        counts["failed"] += 1
-        print("not ok - no test file matches the filters")
-    print(f"Listed in released.json and not counted below: {counts['corrected']} corrected, {counts['private']} private")
-    print(f"{counts['passed']} passed, {counts['failed']} failed, {counts['skipped']} skipped")
-    return 1 if counts["failed"] else 0
-
-
-if __name__ == "__main__":
-    sys.exit(main())
+@pytest.mark.long
+@pytest.mark.parametrize(("release", "name", "expected"), list(released_files()))
+def test_file(release, name, expected, tmp_path, subtests):
+    tests = copy_package(tmp_path) / "test"
+    extract_tests(tests_tree(release), tests)
+    apply_patches(release, tests)
+    outcomes = run_file(tests / name, tuple(expected))
+    for outcome in outcomes:
+        with subtests.test(outcome.name):
+            if outcome.is_skipped:
+                pytest.skip(outcome.name)
+            elif entry := expected.get(outcome.name):
+                assert entry.fails_with in (outcome.failure or ""), f"{outcome.name}: released.json lists it as {entry.kind}"
+            else:
+                assert outcome.failure is None, f"{outcome.name}: {outcome.failure}"
+    assert not expected.keys() - {outcome.name for outcome in outcomes}, "released.json lists tests that have not run"

@@ -1,26 +1,12 @@
-#!/usr/bin/env python3
-"""Brings a slotcast's backup into a real Valkey 9 or Redis 8, as its file and by `slotcast restore`, and that server's backup home again.
+"""Brings a slotcast's backup into a real Valkey 9 or Redis 8, as its file and by `slotcast restore`, and that server's backup home again."""
 
-    tests/golden/backups --start target/release/slotcast [--valkey PROGRAM | --redis8 PROGRAM]
-
-Without a program it uses the Valkey of scripts/bench. Exits 1 if a reply differs afterwards."""
-
-import argparse
 import contextlib
-import importlib.machinery
-import importlib.util
-import pathlib
 import subprocess
-import sys
 import tempfile
 
-LOADER = importlib.machinery.SourceFileLoader("differential", str(pathlib.Path(__file__).with_name("differential")))
-differential = importlib.util.module_from_spec(importlib.util.spec_from_loader("differential", LOADER))
-sys.dont_write_bytecode = True
-LOADER.exec_module(differential)
-
-from clusters import wait_until  # noqa: E402
-from valkey import find_valkey  # noqa: E402
+from player import differential
+from valkey import find_valkey
+from waiting import wait_until
 
 # Values of every type with ARGV[1] elements. The stream has pending entries that were trimmed or deleted.
 FILL = """
@@ -68,13 +54,9 @@ def replies(port):
     return digests
 
 
-def main():
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--start", metavar="SLOTCAST", required=True)
-    parser.add_argument("--valkey", metavar="PROGRAM")
-    parser.add_argument("--redis8", metavar="PROGRAM")
-    options = parser.parse_args()
-    program = options.redis8 or options.valkey or find_valkey() or sys.exit("there is no Valkey")
+def test_a_backup_goes_to_another_server_and_home_again(server_binary, options):
+    program = options.redis8 or options.valkey or find_valkey()
+    assert program, "there is no Valkey"
     with contextlib.ExitStack() as stack:
         folder = stack.enter_context(tempfile.TemporaryDirectory())
 
@@ -82,9 +64,9 @@ def main():
             return stack.enter_context(differential.started([binary, "--save", "", "--dir", folder, *flags]))
 
         def tool(*words):
-            subprocess.run([options.start, *words, "--no-users"], check=True)
+            subprocess.run([server_binary, *words, "--no-users"], check=True)
 
-        ours = start(options.start)
+        ours = start(server_binary)
         server = differential.Server(ours)
         for database, count in SIZES.items():
             server.ask(["SELECT", database])
@@ -102,9 +84,4 @@ def main():
         tool("restore", f"{folder}/theirs", f"127.0.0.1:{ours}")
         ways = {"as a file": loaded, "restored": restored, "home again": ours}
         wrong = [(way, asked) for way, port in ways.items() for asked, _ in replies(port).items() - expected.items()]
-    print(f"{len(ways) * len(expected)} replies compared with {program}, {len(wrong)} differ", *wrong, sep="\n")
-    sys.exit(bool(wrong))
-
-
-if __name__ == "__main__":
-    main()
+    assert not wrong

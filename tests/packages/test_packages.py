@@ -1,7 +1,4 @@
-#!/usr/bin/env python3
 """Tests what slotcast is installed from: crates, packages, container files and the Helm chart.
-
-  SLOTCAST_BINARY=target/ci/slotcast tests/packages/run [TEST ...]
 
 Needs root on Debian, for namespaces and overlays; no package of slotcast is installed on this system. No container engine and no
 Kubernetes is asked. tools.py installs the validators, Helm and Compose by micromamba unless they are on the PATH.
@@ -12,12 +9,14 @@ import sys
 import tempfile
 from pathlib import Path
 
+import pytest
+
 import chart
 import containers
 import libraries
 import pod_events
 import services
-from commands import Failure, attempt
+from commands import ROOT, Failure, attempt
 from machines import Network
 from tools import need
 
@@ -44,7 +43,29 @@ ON_MACHINES = {
     "shrinking": (pod_events.shrinking, ("ip", "helm", "yq")),
     "rotation": (pod_events.rotation, ("ip", "helm", "yq")),
 }
-TESTS = ON_FILES | ON_MACHINES
+
+
+@pytest.fixture
+def folder():
+    """Unlike tmp_path, it is removed after each test: a build or a machine's root is large."""
+    with tempfile.TemporaryDirectory(prefix="slotcast-packages-") as name:
+        yield Path(name)
+
+
+@pytest.mark.parametrize("name", ON_FILES)
+def test_on_files(name, folder):
+    check, tools = ON_FILES[name]
+    need(*tools)
+    check(folder)
+
+
+@pytest.mark.parametrize("name", ON_MACHINES)
+def test_on_machines(name, folder):
+    _, tools = ON_MACHINES[name]
+    need(*tools)
+    environment = os.environ | {"PYTHONPATH": str(ROOT / "scripts/lib")}
+    done = attempt(*NAMESPACES, sys.executable, __file__, name, folder, timeout=TEST_TIMEOUT_S, env=environment)
+    assert done.returncode == 0, done.stderr
 
 
 def inside_namespaces(name: str, folder: str) -> None:
@@ -52,42 +73,9 @@ def inside_namespaces(name: str, folder: str) -> None:
     network = Network(Path(folder))
     try:
         ON_MACHINES[name][0](network)
-    except Failure as failure:
+    except (Failure, TimeoutError) as failure:
         sys.exit(f"{failure}{network.logs()}")
 
 
-def run_test(name: str) -> None:
-    test, tools = TESTS[name]
-    need(*tools)
-    with tempfile.TemporaryDirectory(prefix="slotcast-packages-") as folder:
-        if name in ON_FILES:
-            test(Path(folder))
-            return
-        done = attempt(*NAMESPACES, sys.executable, __file__, "--inside", name, folder, timeout=TEST_TIMEOUT_S)
-        if done.returncode != 0:
-            raise Failure(done.stderr)
-
-
-def main() -> int:
-    names = sys.argv[1:] or list(TESTS)
-    if names[0] == "--inside":
-        inside_namespaces(*names[1:])
-        return 0
-    if not Path(os.environ.get("SLOTCAST_BINARY", "")).is_file() or not set(names) <= set(TESTS):
-        print(f"{__doc__}\nTests: {' '.join(TESTS)}", file=sys.stderr)
-        return 2
-    failed = 0
-    for name in names:
-        try:
-            run_test(name)
-        except Failure as failure:
-            print(f"FAILED {name}: {failure}", flush=True)
-            failed += 1
-        else:
-            print(f"ok     {name}", flush=True)
-    print(f"{len(names) - failed} passed, {failed} failed")
-    return 1 if failed else 0
-
-
 if __name__ == "__main__":
-    sys.exit(main())
+    inside_namespaces(*sys.argv[1:])
