@@ -68,7 +68,7 @@ class Nodes:
             own = ["--dir", self.folder / str(number)]
             own += ["--replica-port", str(self.replica_ports[host, port])] if self.replica_ports else []
             own += ["--standalone-port", str(self.standalone_ports[host, port])] if self.standalone_ports else []
-            self.servers.append(Server(self.binary, [*own, *self.flags], port, host=host, wait=False))
+            self.servers.append(Server(self.binary, [*own, *self.flags], port, host=host, own_session=True, wait=False))
         self.wait("every node serves all slots", lambda: all(map(self.serves, self.addresses)))
 
     def serves(self, address):
