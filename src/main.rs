@@ -74,7 +74,7 @@ fn print(text: &str) -> ExitCode {
 
 fn check(config: &Config) -> ExitCode {
     config.remarks.iter().for_each(|remark| eprintln!("slotcast: {remark}"));
-    match slotcast::node::check(config) {
+    match slotcast::node::program::check(config) {
         Ok(()) => print("the configuration is good\n"),
         Err(error) => ended(Err(error)),
     }
@@ -108,7 +108,7 @@ fn run(config: Config) -> ExitCode {
         "slotcast starts"
     );
     config.remarks.iter().for_each(|remark| tracing::warn!("configuration: {remark}"));
-    let result = slotcast::node::run(config);
+    let result = slotcast::node::program::run(config);
     if logs_to_file && let Err(error) = &result {
         tracing::error!("{error}");
     }

@@ -52,6 +52,10 @@ struct Watch {
 
 /// Watches for ever.
 pub async fn watch(server: Arc<Server>, bus: Bus) -> Option<()> {
+    #[cfg(feature = "broken")]
+    if slotcast_base::broken::breaks(slotcast_base::broken::Rule::FenceRemoved) {
+        return None;
+    }
     let context = server.context.clone();
     let mut routes = server.routes.clone()?;
     // Nobody can give up a node that has yet to arrive.

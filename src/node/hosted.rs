@@ -53,7 +53,7 @@ pub struct Hosted {
     observers: Observers,
     /// Where their time comes from.
     pub clock: Clock,
-    /// Who applies their entries, and cuts and moves them. By default the caller, as a simulation needs it.
+    /// Who applies their entries, and cuts and moves them. By default the caller, as on a single node.
     pub workers: Workers,
     /// The next shard's seed.
     seed: Arc<AtomicU64>,

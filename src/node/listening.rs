@@ -1,16 +1,22 @@
-//! Opens the TCP ports for clients and scrapers, at every address of `bind`.
+//! Opens the ports for clients and scrapers at every address of `bind`, and the Unix socket.
 
-use std::io;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
-use slotcast_config::Config;
 use slotcast_config::setting::Startup;
-use slotcast_net::local;
+use slotcast_event_loop::class::Class;
+use slotcast_event_loop::{spawn, spawn_boxed};
 use slotcast_topology::PortKind;
-use tokio::net::TcpListener;
 use tokio::time::{Instant, sleep};
 use tracing::warn;
+
+use crate::node::environment::Environment;
+use crate::server::Server;
+use crate::server::admin::scraping;
+use crate::server::connection::listener::accept;
+use crate::server::connection::socket::Listener;
+use crate::server::connection::unix::{self, SocketFile};
 
 /// How long a name in `bind` is waited for. Not for ever: until then the node answers nobody, not even to say why.
 const NAME_PATIENCE: Duration = Duration::from_secs(60);
@@ -39,19 +45,58 @@ pub async fn await_names(startup: &mut Startup) -> Result<(), String> {
     Ok(())
 }
 
-/// Binds all ports for clients.
-pub fn listen_for_clients(config: &Config) -> io::Result<Vec<(TcpListener, PortKind)>> {
+/// Open ports, at which nobody accepts yet.
+pub struct Ports {
+    clients: Vec<(Box<dyn Listener>, PortKind)>,
+    scrapers: Vec<Box<dyn Listener>>,
+}
+
+impl Ports {
+    /// Opens all. Scrapers are served by the caller's runtime, so that probes are answered while the event loop is busy.
+    pub fn open(
+        startup: &Startup,
+        environment: &dyn Environment,
+    ) -> Result<(Self, Option<SocketFile>), String> {
+        let reactor = environment.reactor();
+        let entered = reactor.enter();
+        let mut clients = Vec::new();
+        for (port, kind) in client_ports(startup) {
+            clients.extend(listen(startup, environment, port)?.into_iter().map(|listener| (listener, kind)));
+        }
+        let (local, file) = unix::listen(startup)?.unzip();
+        if let Some(listener) = local {
+            clients.push((Box::new(listener), PortKind::default()));
+        }
+        drop(entered);
+        let scrapers = match startup.metrics_port {
+            0 => Vec::new(),
+            port => listen(startup, environment, port)?,
+        };
+        Ok((Self { clients, scrapers }, file))
+    }
+
+    /// Accepts at all of them from now on.
+    pub fn serve(self, server: &Arc<Server>) {
+        for (listener, port) in self.clients {
+            spawn(Class::Client, accept(listener, port, server.clone()));
+        }
+        for listener in self.scrapers {
+            spawn_boxed(scraping::answer(listener, server.clone()));
+        }
+    }
+}
+
+fn client_ports(startup: &Startup) -> impl Iterator<Item = (u16, PortKind)> {
     let Startup {
         port, tls_port, replica_port, tls_replica_port, standalone_port, tls_standalone_port, ..
-    } = config.startup;
+    } = *startup;
     let kind = |tls, replica| PortKind { tls, replica, ..PortKind::default() };
     let sentinel = |tls| PortKind { sentinel: true, ..kind(tls, false) };
-    let Startup { sentinel_port, tls_sentinel_port, .. } = config.startup;
-    let standalone = |tls| PortKind { standalone: config.startup.cluster_enabled, ..kind(tls, false) };
-    let mut listeners = Vec::new();
-    for (port, kind, is_open) in [
+    let Startup { sentinel_port, tls_sentinel_port, .. } = *startup;
+    let standalone = |tls| PortKind { standalone: startup.cluster_enabled, ..kind(tls, false) };
+    let all = [
         // 0: one that the system picks, unless there is another.
-        (port, kind(false, false), port != 0 || tls_port == 0 && config.startup.unixsocket.is_empty()),
+        (port, kind(false, false), port != 0 || tls_port == 0 && startup.unixsocket.is_empty()),
         (tls_port, kind(true, false), tls_port != 0),
         (replica_port, kind(false, true), replica_port != 0),
         (tls_replica_port, kind(true, true), tls_replica_port != 0),
@@ -59,23 +104,23 @@ pub fn listen_for_clients(config: &Config) -> io::Result<Vec<(TcpListener, PortK
         (tls_standalone_port, standalone(true), tls_standalone_port != 0),
         (sentinel_port, sentinel(false), sentinel_port != 0),
         (tls_sentinel_port, sentinel(true), tls_sentinel_port != 0),
-    ] {
-        if is_open {
-            listeners.extend(listen(config, port)?.into_iter().map(|listener| (listener, kind)));
-        }
-    }
-    Ok(listeners)
+    ];
+    all.into_iter().filter_map(|(port, kind, is_open)| is_open.then_some((port, kind)))
 }
 
 /// Binds every address; an optional one that the machine does not have is left out.
-pub fn listen(config: &Config, port: u16) -> io::Result<Vec<TcpListener>> {
+fn listen(
+    startup: &Startup,
+    environment: &dyn Environment,
+    port: u16,
+) -> Result<Vec<Box<dyn Listener>>, String> {
     let mut listeners = Vec::new();
-    for (address, is_optional) in config.startup.addresses() {
+    for (address, is_optional) in startup.addresses() {
         let addr = SocketAddr::new(address, port);
-        match local::listen(addr, config.startup.tcp_backlog) {
-            Ok(listener) => listeners.push(TcpListener::from_std(listener)?),
+        match environment.listen(addr, startup.tcp_backlog) {
+            Ok(listener) => listeners.push(listener),
             Err(error) if is_optional => warn!(%addr, %error, "not listening there"),
-            Err(error) => return Err(io::Error::new(error.kind(), format!("{addr}: {error}"))),
+            Err(error) => return Err(format!("cannot listen: {addr}: {error}")),
         }
     }
     Ok(listeners)

@@ -10,9 +10,9 @@ use serde::{Deserialize, Serialize};
 use slotcast_base::id::NodeId;
 use slotcast_net::bus::Bus;
 use slotcast_net::bus::call::{Lane, Peer};
+use slotcast_session::shared::serving::Serving;
 
 use crate::server::Server;
-use crate::server::admin::readiness;
 
 /// The bus's service number.
 const OPINION_SERVICE: u8 = 54;
@@ -58,6 +58,6 @@ fn own(server: &Server, bus: &Bus, asker: NodeId) -> Opinion {
             .context
             .view()
             .and_then(|view| Some((view.topology.epoch, view.topology.sentinel_master?))),
-        is_ready: readiness::obstacle(server).is_none(),
+        is_ready: server.context.serving() == Serving::Ready,
     }
 }

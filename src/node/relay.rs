@@ -19,7 +19,9 @@ use futures::FutureExt;
 use futures::stream::{FuturesUnordered, StreamExt};
 use slotcast_base::id::NodeId;
 use slotcast_base::metrics::Metrics;
+use slotcast_base::time::Clock;
 use slotcast_base::version;
+use slotcast_cluster::Cluster;
 use slotcast_event_loop::class::Class;
 use slotcast_event_loop::spawn;
 use slotcast_net::bus::Bus;
@@ -27,7 +29,6 @@ use slotcast_net::bus::call::{Lane, Peer};
 use slotcast_topology::view::View;
 use tokio::time::Instant;
 
-use crate::node::cluster_task::ClusterTask;
 use crate::node::relay::header::UNNUMBERED_SERVICE;
 use crate::node::relay::sending::{Batch, Stream};
 use crate::server::push::backlog::Receiver;
@@ -41,12 +42,13 @@ const AT_ONCE: usize = 256 << 10;
 pub fn start(
     Traffic { outgoing, incoming, inlet }: Traffic,
     publisher: Arc<Publisher>,
-    cluster: &ClusterTask,
+    cluster: &Cluster,
     metrics: Arc<Metrics>,
+    clock: Clock,
 ) {
-    let ClusterTask { bus, view, .. } = cluster;
-    receiving::accept(bus, view.clone(), inlet, metrics.clone());
-    spawn(Class::Batch, carry(outgoing, bus.clone(), view.clone(), metrics, publisher.lagging.clone()));
+    let bus = cluster.bus();
+    receiving::accept(bus, cluster.view(), inlet, metrics.clone(), clock);
+    spawn(Class::Batch, carry(outgoing, bus.clone(), cluster.view(), metrics, publisher.lagging.clone()));
     spawn(Class::Apply, receiving::deliver(incoming, publisher));
 }
 

@@ -25,7 +25,7 @@ pub fn start(server: &Arc<Server>, bus: &Bus) {
     spawn_boxed(events::record(server.clone(), peers.clone()));
     spawn_boxed(users::reconcile(context.clone(), peers.clone()));
     spawn_boxed(secret::follow(
-        context.clone(),
+        server.clone(),
         peers,
         bus.secret().clone(),
         secret::password(&context.config),

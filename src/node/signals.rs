@@ -7,10 +7,10 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tracing::info;
 
 /// Watched before it can be reached: who reaches it may stop it.
-pub struct Signals {
-    terminate: Signal,
-    interrupt: Signal,
-}
+///
+/// The default watches nothing, for a node that has no process of its own.
+#[derive(Default)]
+pub struct Signals(Option<[Signal; 2]>);
 
 impl Signals {
     /// Watches for them from now on.
@@ -23,14 +23,15 @@ impl Signals {
                 info!("SIGHUP: this node goes on");
             }
         });
-        Ok(Signals { terminate: watch(SignalKind::terminate())?, interrupt: watch(SignalKind::interrupt())? })
+        Ok(Signals(Some([watch(SignalKind::terminate())?, watch(SignalKind::interrupt())?])))
     }
 
     /// Waits for one.
     pub async fn any(&mut self) -> Stop {
+        let Some([terminate, interrupt]) = &mut self.0 else { return std::future::pending().await };
         let (stop, name) = tokio::select! {
-            _ = self.terminate.recv() => (Stop::Terminate, "SIGTERM"),
-            _ = self.interrupt.recv() => (Stop::Interrupt, "SIGINT"),
+            _ = terminate.recv() => (Stop::Terminate, "SIGTERM"),
+            _ = interrupt.recv() => (Stop::Interrupt, "SIGINT"),
         };
         info!("{name}: stopping");
         stop

@@ -10,6 +10,7 @@ use std::time::Duration;
 use slotcast_base::id::GroupId;
 use slotcast_config::setting::NotifyScope;
 use slotcast_session::shared::clients::Client;
+use slotcast_session::shared::serving::FRESH;
 use slotcast_shard::Shard;
 use slotcast_topology::view::View;
 use tokio::sync::Notify;
@@ -17,7 +18,6 @@ use tokio::time::Instant;
 use tracing::info;
 
 use crate::server::Server;
-use crate::server::dispatch::routing::standalone::FRESH;
 
 /// A replica that only lags may still catch up and announce what it has missed. Its subscribers wait for so long.
 const PATIENCE: Duration = Duration::from_secs(5);

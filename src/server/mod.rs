@@ -104,8 +104,6 @@ pub struct Server {
     pub backups: Option<Arc<BackupRelay>>,
     /// Takes invalidations to connections of other nodes; `None` in single-node mode.
     pub redirects: Option<Arc<Redirects>>,
-    /// The node is shutting down: load balancers are to send it no more clients.
-    pub is_stopping: Arc<AtomicBool>,
     /// It has acknowledged an early fill since it started. Until then no read looks for one.
     pub has_filled: AtomicBool,
     /// Its connections answer what they have begun, before it stops.
@@ -118,7 +116,7 @@ pub struct Server {
     pub budget: Arc<Budget>,
     /// The scripts that run on threads of their own.
     pub scripts: Arc<LongScripts>,
-    /// Those threads. By default the caller, as a simulation needs it.
+    /// Those threads. In a simulation the caller does their work.
     pub workers: Workers,
     /// Those of them that read for other nodes.
     pub readers: Arc<Readers>,

@@ -14,7 +14,7 @@ use tokio::sync::mpsc::error::TryRecvError;
 use tokio::time::{sleep, timeout};
 
 use crate::connection::{self, Answer, Connection, Kind, Request};
-use crate::node::Door;
+use crate::door::Door;
 use crate::trace::Trace;
 
 /// A request that is not answered within a time between these (ms) is given up, with its connection.
@@ -117,7 +117,8 @@ impl Client {
         self.hear();
         if self.connections[node].is_none() {
             let door = self.doors.lock()[node].clone().ok_or(None)?;
-            self.connections[node] = Some(Connection::new(door.connect(self.kind), self.kind, request));
+            self.connections[node] =
+                Some(Connection::new(door.connect(self.kind.port()), self.kind, request));
         }
         let Some(count) = self.connections[node].as_mut().and_then(|there| there.send(request)) else {
             self.disconnect(node);

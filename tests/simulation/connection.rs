@@ -4,7 +4,7 @@ use slotcast_wire::args::OwnedArgs;
 use slotcast_wire::frame::Frame;
 use slotcast_wire::redirect::Redirect;
 
-use crate::node::node_of;
+use crate::door::Port;
 use crate::wire::Stream;
 use crate::workload::command;
 
@@ -51,6 +51,11 @@ impl Kind {
     /// Whether it uses the standalone port.
     pub fn is_plain(self) -> bool {
         matches!(self, Kind::Plain | Kind::PlainTracking)
+    }
+
+    /// Where it connects.
+    pub fn port(self) -> Port {
+        if self.is_plain() { Port::Standalone } else { Port::Cluster }
     }
 
     /// Whether it is told of changes.
@@ -154,7 +159,7 @@ fn refusal(reply: &Frame) -> Option<Answer> {
     }
     let error = reply.as_error()?;
     match Redirect::parse(&error) {
-        Some(Redirect::Moved { port, .. }) => Some(Answer::Moved(node_of(port))),
+        Some(Redirect::Moved { port, .. }) => Some(Answer::Moved(Port::Cluster.node_of(port))),
         Some(Redirect::ClusterDown(_) | Redirect::TryAgain) => Some(Answer::Refused),
         None if error.contains("OOM command not allowed") => Some(Answer::Refused),
         None if error.contains("takes a replica of the shard") => Some(Answer::Refused),

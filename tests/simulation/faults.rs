@@ -181,7 +181,8 @@ impl Faults {
         }
         match self.rng.random_range(0..112) {
             0..20 => self.lose(world, node, until),
-            20..32 => world.pause(node, until),
+            20..26 => world.pause(node, until),
+            26..32 => world.pause_unfenced(node, until),
             32..42 => {
                 self.cut(world, others.iter().flat_map(|other| [(node, *other), (*other, node)]), until)
             }

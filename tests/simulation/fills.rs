@@ -164,7 +164,7 @@ fn depose_leader(world: &mut World, seed: u64) -> Option<usize> {
     let [present, pending, lost] = [present, pending, lost].map(|last| step(world, last, old, true));
     world.step_until(THINK, |_| false);
     // After a pause it takes itself for the leader for a moment, without a lease.
-    world.pause(old, u64::MAX);
+    world.pause_unfenced(old, u64::MAX);
     world.step_until(PATIENCE, |world| others.iter().any(|node| leads(world, *node)));
     let new = *others.iter().find(|node| leads(world, **node))?;
     let late = step(world, late, new, true);

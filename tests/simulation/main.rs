@@ -8,17 +8,20 @@
 //! tokio's randomness counts what the process has done before.
 //!
 //! `SIMULATION_SEED=n cargo test --test simulation one_seed -- --nocapture` shows seed n, event by event;
-//! `SIMULATION_SEEDS=1000` runs so many; `SIMULATION_FROM=n` from there on. A third as many runs with early [`fills`] come on top.
+//! `SIMULATION_SEEDS=1000` runs so many; `SIMULATION_FROM=n` from there on. A third as many runs with early [`fills`] come on top, and
+//! as many in which nodes are [`given_up`].
 //! `SIMULATION_LOG=debug` adds the nodes' logs, and openraft's.
 
 mod absence;
 mod bad_disks;
 mod client;
 mod connection;
+mod door;
 mod entropy;
 mod faults;
 mod fills;
 mod full;
+mod given_up;
 mod invariants;
 mod machines;
 mod near;
@@ -38,26 +41,29 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use crate::runs::{Broken, Run, number, run, run_all};
-use crate::setting::FILL_SEEDS;
+use crate::setting::{FILL_SEEDS, GIVEN_UP_SEEDS};
 use crate::trace::Trace;
 use crate::wire::Lie;
 
 /// Seeds run if nothing else is said: two of each durability.
 const SEEDS: u64 = 6;
-/// With `SIMULATION_SEEDS` also these, which have failed once: a member that came back when its life was over; a follower with
+/// These have failed once, among them: a member that came back when its life was over; a follower with
 /// neither log nor snapshot; three in which power was lost once more on the way back; one in which most copies were taken for
 /// over, because the new leader had purged what they asked it for; one whose last writes came back in a snapshot only; two whose deposed
 /// leader was never told; one with many writes of unknown outcome; one whose clock lacked a short outage; one whose refused removals
-/// of expired keys were repeated without a pause; one whose replicas differed in size at the memory limit.
-const ONCE_FAILED: [u64; 17] =
-    [526, 1773, 388, 439, 1270, 10, 592, 76, 206, 401, 638, 19, 415, 1010, 1_000_103, 1_000_109, 279];
+/// of expired keys were repeated without a pause; one whose replicas differed in size at the memory limit. A seed keeps its
+/// setting, but the order of its events changes with the server.
+const ONCE_FAILED: [u64; 23] = [
+    526, 1773, 388, 439, 1270, 10, 592, 76, 206, 401, 638, 19, 415, 1010, 1_000_103, 1_000_109, 279, 52, 172,
+    181, 223, 232, 475,
+];
 /// Always these, for one shard and for nodes that lack a copy, both with logs on disks.
 const LAYOUTS: [u64; 2] = [11, 13];
 /// Always this one, in which a leader's disk is full. The first seeds have slow and hung ones.
 const FULL_DISK: u64 = 7;
 /// Those that are run twice, to see that they replay: one of each durability. The second has a full cache under the adaptive
 /// policy, whose memory of evicted keys depends on the keys' hashes.
-const REPLAYED: [u64; 3] = [3, 49, 5];
+const REPLAYED: [u64; 4] = [3, 49, 5, GIVEN_UP_SEEDS + 1];
 /// A broken rule is noticed within so many seeds.
 const NOTICED_WITHIN: u64 = 100;
 /// A millisecond that takes so long never ends.
@@ -98,15 +104,22 @@ fn one_seed() {
 fn what_must_hold_holds_for_every_seed() {
     let first = number("SIMULATION_FROM").unwrap_or(1);
     let asked = number("SIMULATION_SEEDS");
-    let once_failed = ONCE_FAILED.into_iter().filter(|_| asked.is_some());
     let seeds = first..first + asked.unwrap_or(SEEDS);
-    let filling =
-        seeds.clone().take(asked.unwrap_or(SEEDS).div_ceil(3) as usize).map(|seed| FILL_SEEDS + seed);
-    let seeds: BTreeSet<u64> =
-        seeds.chain(once_failed).chain(filling).chain(LAYOUTS).chain([FULL_DISK]).collect();
+    let third = seeds.clone().take(asked.unwrap_or(SEEDS).div_ceil(3) as usize);
+    let special = third.flat_map(|seed| [FILL_SEEDS + seed, GIVEN_UP_SEEDS + seed]);
+    let seeds: BTreeSet<u64> = seeds.chain(special).chain(LAYOUTS).chain([FULL_DISK]).collect();
     let is_tested_beside = |seed: &u64| asked.is_none() && REPLAYED.contains(seed);
     let seeds: Vec<u64> = seeds.into_iter().filter(|seed| !is_tested_beside(seed)).collect();
-    let failed: Vec<Run> = run_all(&seeds, Broken::Nothing).into_iter().filter(|run| !run.passed).collect();
+    assert_all_pass(&seeds);
+}
+
+#[test]
+fn seeds_that_once_failed_hold() {
+    assert_all_pass(&ONCE_FAILED);
+}
+
+fn assert_all_pass(seeds: &[u64]) {
+    let failed: Vec<Run> = run_all(seeds, Broken::Nothing).into_iter().filter(|run| !run.passed).collect();
     let tell = |run: &Run| format!("SIMULATION_SEED={} fails:\n{}\n", run.seed, run.output);
     assert!(failed.is_empty(), "{}", failed.iter().map(tell).collect::<String>());
 }
@@ -119,7 +132,7 @@ fn a_seed_replays_exactly() {
         assert_eq!(once.hash(), again.hash());
         once.hash().to_owned()
     });
-    assert_eq!(BTreeSet::from(hashes).len(), 3);
+    assert_eq!(BTreeSet::from(hashes).len(), REPLAYED.len());
 }
 
 /// What the wire to the clients falsifies ([`wire`]).
@@ -133,7 +146,12 @@ fn lies_are_noticed() {
 #[cfg(feature = "broken")]
 fn broken_rules_of_the_server_are_noticed() {
     let rules = slotcast_base::broken::ALL.iter();
-    assert_eq!(rules.filter(|(name, _)| !is_noticed(Broken::Server(name), "")).count(), 0);
+    let words = |name| match name {
+        "fence-removed" => "a request of a frozen node",
+        "closed-client-kept" => "a request of a closed client",
+        _ => "",
+    };
+    assert_eq!(rules.filter(|(name, _)| !is_noticed(Broken::Server(name), words(*name))).count(), 0);
 }
 
 /// Whether some seed fails and says these words, although it passes when nothing is broken.
@@ -141,8 +159,11 @@ fn is_noticed(broken: Broken, words: &str) -> bool {
     let shows = |tried: &Run| {
         !tried.passed && tried.output.contains(words) && run(tried.seed, Broken::Nothing).passed
     };
-    let before =
-        if matches!(broken, Broken::Server(name) if name.starts_with("fill-")) { FILL_SEEDS } else { 0 };
+    let before = match broken {
+        Broken::Server(name) if name.starts_with("fill-") => FILL_SEEDS,
+        Broken::Server("fence-removed" | "closed-client-kept") => GIVEN_UP_SEEDS,
+        _ => 0,
+    };
     let noticed = (1..=NOTICED_WITHIN).map(|seed| run(before + seed, broken)).find(shows);
     match &noticed {
         Some(run) => println!("{broken:?} is noticed with seed {}: {}", run.seed, run.violation()),

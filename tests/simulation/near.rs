@@ -204,7 +204,7 @@ pub async fn follow(near: Near, seed: u64) {
             let mut following = Following {
                 near: &near,
                 rng: &mut rng,
-                stream: door.connect(connection::Kind::Cluster),
+                stream: door.connect(connection::Kind::Cluster.port()),
                 node,
             };
             let why = following.run().await.unwrap_err();

@@ -1,6 +1,7 @@
-//! One simulated node: a runtime and a clock of its own, on it the node's part of the cluster, the shards it holds,
-//! and the connections of its clients. Dropping it drops every task where it stands: a crash.
+//! One simulated node: the server's own, on a runtime of its own and with a simulated clock, network and disk. Dropping it drops
+//! every task where it stands: a crash.
 
+use std::fs::File;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io;
 use std::net::SocketAddr;
@@ -11,49 +12,41 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
-use slotcast::node::Rooms;
-use slotcast::node::comparison::compare;
-use slotcast::node::forwarding;
+use slotcast::node::environment::Environment;
 use slotcast::node::hosted::Hosted;
-use slotcast::node::housekeeping::keep;
-use slotcast::node::memory::hot_keys::share;
-use slotcast::node::memory::reclaimer::reclaim;
-use slotcast::node::migration::migrate;
+use slotcast::node::signals::Signals;
 use slotcast::server::Server;
-use slotcast::server::connection::listener::serve_wire;
+use slotcast::server::connection::socket::Listener;
 use slotcast_base::id::GroupId;
 use slotcast_base::log_clock::LogClock;
+use slotcast_base::time::Clock;
 use slotcast_cluster::Cluster;
-use slotcast_cluster::meta::location::Announced;
-use slotcast_cluster::options::{ClusterOptions, SeedAddress};
+use slotcast_cluster::options::Storage;
 use slotcast_cluster::shards::Factory;
+use slotcast_cluster::standing::Inspector;
 use slotcast_config::Config;
-use slotcast_net::bus::secret::Secret;
+use slotcast_config::setting::{BUS_PORT_OFFSET, Startup};
 use slotcast_net::bus::simulated::Network;
+use slotcast_net::bus::transport::Transport;
+use slotcast_net::tls::certificates::Certificates;
 use slotcast_raft::machine::{Cut, InstallError, Local, Machine, Staged, Stager, TooNew};
 use slotcast_raft::recovery::continuity::Continuity;
-use slotcast_raft::state::Timing;
 use slotcast_raft::storage::attempts::Demand;
-use slotcast_raft::wal::simulated::SimulatedDisk;
 use slotcast_raft::workers::Workers;
-use slotcast_session::context::Context;
-use slotcast_session::table::vocabulary;
-use slotcast_session::users::{Rules, Users};
 use slotcast_shard::Shard;
 use slotcast_topology::change::Change;
 use slotcast_topology::migrations::Wanted;
-use slotcast_topology::{PortKind, Ports};
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use crate::connection::Kind;
+use crate::door::{Door, Port};
 use crate::full;
 use crate::invariants::replicas::Replicas;
 use crate::invariants::staleness::Staleness;
 use crate::machines::{Durability, Machines};
 use crate::setting::{Layout, election_timeout, fills_early};
-use crate::wire::{self, Lie, Stream};
+use crate::wire::Lie;
 
 /// Copies of each shard; and in the usual [`Layout`] nodes, and shards.
 pub const NODES: usize = 3;
@@ -63,22 +56,16 @@ pub const LOG_BYTES: usize = 8 << 10;
 pub const MISSING_COPIES: Duration = Duration::from_secs(8);
 /// One in so many [slow workers](slow_workers) begins late, by up to so long (ms).
 const LATE_WORKERS: (u32, u64) = (16, 40);
-const CLIENT_PORT: u16 = 7001;
-const BUS_PORT: u16 = 17_001;
 /// A node whose disk fails while it sets damaged files aside waits for its operator, who ends it after so long.
 const STANDS_STILL: Duration = Duration::from_secs(10);
-/// A window so short that a cache which was away for long has missed something.
-const CONFIG: &str = "cluster-enabled yes\ncluster-seeds a:1 b:2 c:3\ninvalidation-window-seconds 2";
+/// The window is so short that a cache which was away for long has missed something. No file can exist below this `dir`.
+const CONFIG: &str =
+    "cluster-enabled yes\ninvalidation-window-seconds 2\ndir /dev/null\nsentinel-name simulated";
 const EARLY_FILLS: &str = "fill-ack leader\nmaxmemory-policy allkeys-lru";
 
 /// Where a node's bus listens.
 pub fn address(node: usize) -> SocketAddr {
-    ([10, 0, 0, 1], BUS_PORT + node as u16).into()
-}
-
-/// The node that clients are sent to with this port.
-pub fn node_of(port: u16) -> usize {
-    usize::from(port.wrapping_sub(CLIENT_PORT))
+    ([127, 0, 0, 1], Port::Cluster.at(node) + BUS_PORT_OFFSET).into()
 }
 
 /// What a shard's log may take in a run.
@@ -92,6 +79,7 @@ pub struct Node {
     begun: u64,
     start: Instant,
     reached: u64,
+    inner: Arc<slotcast::node::Node>,
     pub cluster: Arc<Cluster>,
     pub server: Arc<Server>,
     /// Where clients come in.
@@ -117,57 +105,23 @@ impl Node {
     pub fn start(setup: &Setup<'_>) -> io::Result<Node> {
         let runtime = Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
         let seed = setup.seed.wrapping_mul(1_000).wrapping_add(setup.life);
-        let started = runtime.block_on(async {
-            let start = Instant::now();
-            let fills = if fills_early(setup.seed) { EARLY_FILLS } else { "" };
-            let text = format!("{CONFIG}\n{fills}\n{}", full::configuration(setup.seed, setup.node));
-            let config = Arc::new(Config::from_text("simulation", &text).unwrap());
-            // Nobody publishes, so there is no traffic to carry.
-            let (rooms, _) = Rooms::new(config.clone(), Arc::default());
-            // Shards count on from it, and no two senders may get the same.
-            let first = SmallRng::seed_from_u64(seed).random();
-            let hosted = Hosted::new(&config, rooms.observers(), setup.machines.clock(setup.node), first);
-            let starting = Cluster::start(options(setup, seed), factory(setup, &hosted, seed));
-            let cluster = Arc::new(timeout(STANDS_STILL, starting).await??);
-            let users = Users::new(&config, vocabulary(), Rules::new());
-            let context = Context {
-                gathering: cluster.gathering(),
-                cluster: Some(cluster.view()),
-                ..rooms.context(setup.machines.owner(setup.node), users, &hosted)
-            };
-            let server =
-                Server { routes: Some(cluster.changed()), ..rooms.server(Arc::new(context), &hosted) };
-            let server = Arc::new(server);
-            let (follower, opened, view) = (hosted.clone(), cluster.opened(), cluster.view());
-            let settings = config.clone();
-            tokio::spawn(async move { follower.follow(opened, view, &settings).await });
-            let (comparer, replicas) = (cluster.clone(), hosted.clone());
-            tokio::spawn(async move { compare(&comparer, &replicas).await });
-            forwarding::serve(&server, cluster.bus());
-            tokio::spawn(forwarding::send(server.clone(), hosted.clone(), cluster.bus().clone()));
-            let mover = cluster.clone();
-            tokio::spawn(async move { migrate(&mover, &hosted, config).await });
-            server.follow_memory_settings();
-            tokio::spawn(keep(server.clone()));
-            tokio::spawn(reclaim(
-                server.clone(),
-                Some(cluster.bus().clone()),
-                Default::default(),
-                Arc::default(),
-            ));
-            tokio::spawn(share(server.clone(), cluster.bus().clone()));
-            io::Result::Ok((cluster, server, start))
-        });
-        let (cluster, server, start) = started?;
-        let (handle, machine) = (runtime.handle().clone(), setup.machines.disk(setup.node).clone());
-        let door = Door { handle, server: server.clone(), machine, lie: setup.lie };
-        Ok(Node { runtime, begun: setup.now, start, reached: setup.now, cluster, server, door })
+        let config = Arc::new(Config::from_text("simulation", &configuration(setup)).unwrap());
+        let door = Door::new(setup.node, setup.machines.disk(setup.node).clone(), setup.lie);
+        let environment = Simulated { setup, door: &door, seed };
+        let signals = &mut Signals::default();
+        let starting = slotcast::node::Node::start(config, &environment, seed, signals);
+        let (start, started) =
+            runtime.block_on(async { (Instant::now(), timeout(STANDS_STILL, starting).await) });
+        let inner = Arc::new(started?.map_err(io::Error::other)?);
+        let cluster = inner.cluster.as_ref().unwrap().cluster.clone();
+        let server = inner.server.clone();
+        Ok(Node { runtime, begun: setup.now, start, reached: setup.now, inner, cluster, server, door })
     }
 
     /// Stops in order; when that is done its process ends.
     pub fn stop(&self) -> JoinHandle<()> {
-        let cluster = self.cluster.clone();
-        self.runtime.spawn(async move { cluster.stop().await })
+        let node = self.inner.clone();
+        self.runtime.spawn(async move { node.cluster.as_ref().unwrap().stop(node.server.clone()).await })
     }
 
     /// CLUSTER FAILOVER of a shard, sent to this node.
@@ -211,48 +165,82 @@ impl Node {
     }
 }
 
-/// Where clients come in. It may be that nobody lives behind it any more.
-#[derive(Clone)]
-pub struct Door {
-    handle: Handle,
-    server: Arc<Server>,
-    machine: SimulatedDisk,
-    lie: Option<Lie>,
-}
-
-impl Door {
-    /// A new connection.
-    pub fn connect(&self, kind: Kind) -> Stream {
-        let (stream, end) = wire::pair(self.machine.clone(), self.lie);
-        let port = PortKind { standalone: kind.is_plain(), ..PortKind::default() };
-        self.handle.spawn(serve_wire(Box::new(end), self.server.clone(), port));
-        stream
+fn configuration(setup: &Setup<'_>) -> String {
+    let layout = Layout::of(setup.seed);
+    let host = address(setup.node).ip();
+    let seeds = Vec::from_iter((0..layout.nodes()).map(|node| format!("{host}:{}", Port::Cluster.at(node))));
+    let durability = match setup.machines.durability {
+        Durability::Memory => "memory",
+        Durability::Quorum => "quorum",
+        Durability::QuorumFsync => "quorum-fsync",
+    };
+    let mut lines = vec![
+        CONFIG.to_owned(),
+        format!("bind {host}"),
+        format!("cluster-seeds {}", seeds.join(" ")),
+        format!("cluster-shards {}", layout.shards()),
+        format!("cluster-wait-for-copies {}", MISSING_COPIES.as_secs()),
+        format!("durability {durability}"),
+        format!("port {}", Port::Cluster.at(setup.node)),
+        format!("standalone-port {}", Port::Standalone.at(setup.node)),
+        format!("sentinel-port {}", Port::Sentinel.at(setup.node)),
+        format!("metrics-port {}", Port::Metrics.at(setup.node)),
+        format!("replica-port {}", Port::Replica.at(setup.node)),
+        full::configuration(setup.seed, setup.node),
+    ];
+    if let Some(timeout) = election_timeout(setup.seed, setup.life) {
+        lines.push(format!("cluster-election-timeout {}", timeout.as_millis()));
     }
+    if fills_early(setup.seed) {
+        lines.push(EARLY_FILLS.to_owned());
+    }
+    lines.join("\n")
 }
 
-fn options(setup: &Setup<'_>, seed: u64) -> ClusterOptions {
-    let seed_address =
-        |node| SeedAddress { host: address(node).ip().to_string(), port: address(node).port() };
-    let durable = setup.machines.durable(setup.node, seed);
-    let usual = Timing { missing_copies: MISSING_COPIES, ..Timing::default() };
-    let election_min = election_timeout(setup.seed, setup.life).unwrap_or(usual.election_min);
-    let ports = Ports { plain: CLIENT_PORT + setup.node as u16, tls: 0 };
-    ClusterOptions {
-        me: setup.machines.owner(setup.node),
-        announced: tokio::sync::watch::channel(Announced { ports, ..Announced::default() }).1,
-        region: String::new(),
-        listen: vec![address(setup.node)],
-        seeds: (0..Layout::of(setup.seed).nodes()).map(seed_address).collect(),
-        shards: Layout::of(setup.seed).shards(),
-        copies: NODES,
-        timing: Timing { election_min, election_max: election_min * 2, ..usual },
-        auto_recovery: None,
-        replace_after: Duration::from_secs(15),
-        log_bytes: log_bytes(setup.seed, setup.machines.durability),
-        transport: setup.network.host(address(setup.node)),
-        secret: Secret::none(),
-        durable,
-        seed,
+/// The machine under one life of a node.
+struct Simulated<'a> {
+    setup: &'a Setup<'a>,
+    door: &'a Door,
+    seed: u64,
+}
+
+impl Environment for Simulated<'_> {
+    fn clock(&self) -> Clock {
+        self.setup.machines.clock(self.setup.node)
+    }
+
+    fn reactor(&self) -> Handle {
+        Handle::current()
+    }
+
+    fn shard_workers(&self) -> Workers {
+        Workers::default()
+    }
+
+    fn blocking_workers(&self) -> Workers {
+        Workers::default()
+    }
+
+    fn start_threads(&self, _: &Server, _: Option<Inspector>) -> Result<(), String> {
+        Ok(())
+    }
+
+    fn listen(&self, addr: SocketAddr, _: u32) -> io::Result<Box<dyn Listener>> {
+        Ok(self.door.listen(addr.port()))
+    }
+
+    fn transport(&self, _: Option<Arc<Certificates>>) -> Arc<dyn Transport> {
+        self.setup.network.host(address(self.setup.node))
+    }
+
+    fn open_storage(&self, _: &Startup, draw: u64) -> Result<(Storage, Option<File>), String> {
+        let Setup { node, seed, machines, .. } = *self.setup;
+        let log_bytes = log_bytes(seed, machines.durability);
+        Ok((Storage { owner: machines.owner(node), durable: machines.durable(node, draw), log_bytes }, None))
+    }
+
+    fn machines(&self, hosted: &Hosted) -> Factory {
+        factory(self.setup, hosted, self.seed)
     }
 }
 

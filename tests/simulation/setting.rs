@@ -20,8 +20,11 @@ pub const FILL_SEEDS: u64 = 1_000_000;
 
 /// Whether a run is one of those.
 pub fn fills_early(seed: u64) -> bool {
-    seed > FILL_SEEDS
+    seed > FILL_SEEDS && seed <= GIVEN_UP_SEEDS
 }
+
+/// In the seeds behind this one, [clients give their nodes up](crate::given_up).
+pub const GIVEN_UP_SEEDS: u64 = 2_000_000;
 
 /// What happens first, before faults come at random.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -15,16 +15,16 @@ use crate::full;
 use crate::invariants::health::{PATIENCE, come_to_rest, recover};
 use crate::invariants::linearizable::Pair;
 use crate::invariants::staleness::{Counts, Weather};
-use crate::invariants::{acknowledged, caches, expiry, linearizable, near, once, owners, replicas};
+use crate::invariants::{acknowledged, caches, expiry, linearizable, near, once, owners, ports, replicas};
 use crate::machines::Durability;
 use crate::near::{KINDS, LATE, Near, follow, keep_using};
-use crate::setting::{Layout, Prelude, disk_fault, fills_early, prelude};
+use crate::setting::{GIVEN_UP_SEEDS, Layout, Prelude, disk_fault, fills_early, prelude};
 use crate::tally::{Tallies, count};
 use crate::trace::Trace;
 use crate::wire::Lie;
 use crate::workload::{CLIENTS, Records, read_loyally, work};
 use crate::world::World;
-use crate::{absence, bad_disks, fills, outage, put_back};
+use crate::{absence, bad_disks, fills, given_up, outage, put_back};
 
 /// How long things go wrong (ms).
 pub const CHAOS: u64 = 5_000;
@@ -54,9 +54,15 @@ pub fn tell(seed: u64, lie: Option<Lie>, trace: &Trace) -> Result<String, String
 /// `None`: it does not come to an end.
 fn live(world: &mut World, seed: u64) -> Option<String> {
     recover(world, seed)?;
-    if fills_early(seed) {
-        return fills::tell(world, seed);
+    match seed {
+        _ if fills_early(seed) => fills::tell(world, seed),
+        _ if seed > GIVEN_UP_SEEDS => given_up::tell(world, seed),
+        _ => endure(world, seed),
     }
+}
+
+/// Clients of all kinds under random faults.
+fn endure(world: &mut World, seed: u64) -> Option<String> {
     let mut first = match prelude(seed) {
         Some(Prelude::Absence) => absence::tell(world, seed)?,
         _ => "no prelude".into(),
@@ -111,6 +117,7 @@ fn live(world: &mut World, seed: u64) -> Option<String> {
     owners::check(world);
     // It writes, and so ends the rest.
     let counted = once::check(world, &tallies, seed);
+    ports::check(world);
     let pair = Pair { mended, skew: faults.skew, round_trip: world.round_trip, evicts: full::is_full(seed) };
     linearizable::check(&records, &pair, &world.trace);
 
@@ -160,7 +167,9 @@ fn begin_work(
         world.spawn(keep_using(near.clone(), client(40 + near.number), records.clone(), stop.clone()))
     });
     let filler = full::is_full(seed).then(|| world.spawn(full::fill(client(50), stop.clone())));
-    let clients = workers.chain(counters).chain(readers).chain(users).chain(filler).collect();
+    let visitor = world.spawn(ports::visit(client(60), stop.clone()));
+    let clients =
+        workers.chain(counters).chain(readers).chain(users).chain(filler).chain([visitor]).collect();
     (caches, clients)
 }
 

@@ -52,6 +52,11 @@ impl Stream {
                 _ => request.encode(&mut bytes),
             }
         }
+        self.send_bytes(bytes)
+    }
+
+    /// The same in any protocol.
+    pub fn send_bytes(&self, bytes: Vec<u8>) -> bool {
         self.requests.send(bytes.into()).is_ok()
     }
 }
@@ -61,7 +66,8 @@ pub struct NodeEnd {
     requests: UnboundedReceiver<Bytes>,
     unread: Bytes,
     frames: UnboundedSender<Frame>,
-    decoder: FrameDecoder,
+    /// `None`: the port speaks no RESP, and each write comes out as a bulk string.
+    decoder: Option<FrameDecoder>,
     undecoded: Vec<u8>,
     /// What it runs on: a process that has died there sends nothing more.
     machine: SimulatedDisk,
@@ -69,9 +75,10 @@ pub struct NodeEnd {
 }
 
 /// Both ends of a new connection to a node on `machine`.
-pub fn pair(machine: SimulatedDisk, lie: Option<Lie>) -> (Stream, NodeEnd) {
+pub fn pair(machine: SimulatedDisk, lie: Option<Lie>, speaks_resp: bool) -> (Stream, NodeEnd) {
     let ((sent, requests), (frames, received)) = (unbounded_channel(), unbounded_channel());
-    let (unread, decoder, undecoded) = Default::default();
+    let (unread, undecoded) = Default::default();
+    let decoder = speaks_resp.then(FrameDecoder::default);
     let end = NodeEnd { requests, unread, frames, decoder, undecoded, machine, lie };
     (Stream { requests: sent, frames: received, lie }, end)
 }
@@ -104,9 +111,13 @@ impl AsyncWrite for NodeEnd {
         if this.machine.has_crashed() || this.frames.is_closed() {
             return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
         }
+        let Some(decoder) = &mut this.decoder else {
+            let _ = this.frames.send(Frame::Bulk(bytes.to_vec()));
+            return Poll::Ready(Ok(bytes.len()));
+        };
         this.undecoded.extend_from_slice(bytes);
         loop {
-            let (taken, frame) = this.decoder.decode(&this.undecoded).expect("the server writes frames");
+            let (taken, frame) = decoder.decode(&this.undecoded).expect("the server writes frames");
             this.undecoded.drain(..taken);
             let Some(frame) = frame else { return Poll::Ready(Ok(bytes.len())) };
             if let Some(frame) = told(frame, this.lie) {

@@ -3,6 +3,7 @@
 //! All of it runs on one thread. In each step the network delivers, then every node that is neither down nor paused
 //! lives one millisecond on its own runtime and clock, then the clients do.
 
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use slotcast_base::id::GroupId;
@@ -379,6 +380,15 @@ impl World {
     pub fn pause(&mut self, node: usize, until: u64) {
         self.note(node, &format!("is paused until {until}"));
         self.paused_until[node] = self.paused_until[node].max(until);
+    }
+
+    /// The same after DEBUG SET-FENCE 0, which lasts for the node's life. Leases must hold without the fence, which would hide them.
+    pub fn pause_unfenced(&mut self, node: usize, until: u64) {
+        if let Some(node) = &self.nodes[node] {
+            node.server.context.clients.are_unfenced.store(true, Relaxed);
+        }
+        self.note(node, "has no fence");
+        self.pause(node, until);
     }
 
     /// Ends all pauses.

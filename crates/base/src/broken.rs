@@ -49,10 +49,14 @@ pub enum Rule {
     FillWithoutLease,
     /// A fence leaves the versions of absent keys as they are.
     FillUnfenced,
+    /// A node that was given up runs the requests from before its return.
+    FenceRemoved,
+    /// A closed client's requests outlast an obstacle.
+    ClosedClientKept,
 }
 
 /// All of them, by the names to ask for them by.
-pub const ALL: [(&str, Rule); 19] = [
+pub const ALL: [(&str, Rule); 21] = [
     ("acknowledged-early", Rule::AcknowledgedEarly),
     ("read-without-lease", Rule::ReadWithoutLease),
     ("vote-forgotten", Rule::VoteForgotten),
@@ -72,6 +76,8 @@ pub const ALL: [(&str, Rule); 19] = [
     ("fill-in-later-term", Rule::FillInLaterTerm),
     ("fill-without-lease", Rule::FillWithoutLease),
     ("fill-unfenced", Rule::FillUnfenced),
+    ("fence-removed", Rule::FenceRemoved),
+    ("closed-client-kept", Rule::ClosedClientKept),
 ];
 
 /// Whether a rule is to be broken.

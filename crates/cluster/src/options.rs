@@ -69,6 +69,23 @@ pub struct ClusterOptions {
     pub seed: u64,
 }
 
+/// What a node finds on its disk.
+pub struct Storage {
+    /// The node that the disk belongs to.
+    pub owner: NodeId,
+    /// See [`ClusterOptions::durable`].
+    pub durable: Option<Durable>,
+    /// See [`ClusterOptions::log_bytes`].
+    pub log_bytes: usize,
+}
+
+impl Storage {
+    /// Opens the files below `dir`: see [`Durable::open`].
+    pub fn open(startup: &Startup, owner: NodeId, draw: u64, now: Millis) -> io::Result<Storage> {
+        Ok(Storage { owner, durable: Durable::open(startup, draw, now)?, log_bytes: LOG_BYTES })
+    }
+}
+
 /// How a node keeps its logs.
 #[derive(Clone)]
 pub struct Durable {
@@ -175,11 +192,12 @@ impl ClusterOptions {
     /// where this is set, and otherwise its client port + 10000.
     pub fn read(
         config: &Config,
-        me: NodeId,
+        clock: Clock,
         transport: Arc<dyn Transport>,
+        storage: Storage,
         secret: Secret,
         seed: u64,
-    ) -> io::Result<ClusterOptions> {
+    ) -> ClusterOptions {
         let startup = &config.startup;
         let bus_port = |port: u16| match startup.cluster_port {
             0 => port.saturating_add(BUS_PORT_OFFSET),
@@ -198,8 +216,8 @@ impl ClusterOptions {
             host: seed.host.clone(),
             port: seed.bus_port.unwrap_or(bus_port(seed.port)),
         };
-        Ok(ClusterOptions {
-            me,
+        ClusterOptions {
+            me: storage.owner,
             announced: announcements(config),
             region: startup.cluster_region.clone(),
             listen: addresses.map(|(address, _)| SocketAddr::new(address, startup.bus_port())).collect(),
@@ -208,12 +226,12 @@ impl ClusterOptions {
             copies: startup.cluster_copies,
             timing,
             replace_after: startup.cluster_replace_after,
-            auto_recovery: startup.cluster_auto_recover.then_some(Clock::System),
-            log_bytes: LOG_BYTES,
+            auto_recovery: startup.cluster_auto_recover.then_some(clock),
+            log_bytes: storage.log_bytes,
             transport,
             secret,
-            durable: Durable::open(startup, seed, Clock::System.machine())?,
+            durable: storage.durable,
             seed,
-        })
+        }
     }
 }

@@ -1,6 +1,6 @@
 //! What session commands may look at: the node around the session. Shared by all its connections.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
@@ -27,7 +27,7 @@ use crate::sampling::Samples;
 use crate::sampling::large::{Keyspaces, Survey};
 use crate::shared::clients::{Client, Clients};
 use crate::shared::imports::ImportWatch;
-use crate::shared::outage::Outage;
+use crate::shared::outage::Observations;
 use crate::shared::proposed::{Proposed, Takeover};
 use crate::shared::saves::Saves;
 use crate::users::Users;
@@ -62,8 +62,8 @@ pub struct Context {
     pub rewrites: Saves,
     /// See [`Context::imports`].
     pub import_watch: ImportWatch,
-    /// The shards whose leaders have [lacked a majority](Context::lacks_majority) for seconds.
-    pub lost_majorities: ArcSwap<BTreeSet<GroupId>>,
+    /// See [`Context::serving`].
+    pub observations: Observations,
     /// The keyspaces of the shards with a copy here; in single-node mode one, of shard 1, with
     /// its databases.
     pub keyspaces: Arc<ArcSwap<BTreeMap<GroupId, Arc<Keyspace>>>>,
@@ -128,11 +128,6 @@ impl Context {
     /// Whether clients at this port are told that there is a cluster.
     pub fn shows_cluster(&self, port: PortKind) -> bool {
         self.cluster.is_some() && !port.standalone
-    }
-
-    /// Why this node sends its clients to other nodes, if it does.
-    pub fn outage(&self) -> Option<Outage> {
-        self.clients.outage.current(&*self.view()?)
     }
 
     /// Whether CLIENT PAUSE holds writes back.

@@ -1,6 +1,6 @@
-//! Watches how long writes wait, how fast the disk is, and for how long leaders have lacked a majority.
+//! Watches how long writes wait, and how fast the disk is.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ use crate::server::{SINGLE, Server};
 
 /// Between two samples.
 const INTERVAL: Duration = Duration::from_millis(250);
-/// No failover keeps a write waiting, or a leader without a majority, for so long.
+/// No failover keeps a write waiting for so long.
 const OVERDUE: Duration = Duration::from_secs(3);
 /// With `appendfsync everysec`, a write waits so long for its sync to begin.
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);
@@ -34,7 +34,6 @@ struct Watch {
     unwritten: Backlog,
     unsynced: Backlog,
     slowness: Slowness,
-    without_majority_since: BTreeMap<GroupId, Instant>,
 }
 
 /// Samples for ever.
@@ -54,7 +53,6 @@ pub async fn watch(server: Arc<Server>, wal: Option<Wal>) {
         reading.slowness = watch.slowness.judge(reading.disk.unwrap_or_default(), now);
         reading.is_stalled = wal.as_ref().is_some_and(|wal| *wal.condition().borrow() == Condition::Stalled);
         server.readings.writes.store(Arc::new(reading));
-        context.lost_majorities.store(Arc::new(watch.lost_majorities(context, now)));
         sleep(INTERVAL).await;
     }
 }
@@ -102,19 +100,5 @@ impl Watch {
             self.unapplied.insert(*shard, backlog);
         }
         overdue
-    }
-
-    fn lost_majorities(&mut self, context: &Context, now: Instant) -> BTreeSet<GroupId> {
-        let mut lost = BTreeSet::new();
-        let Some(view) = context.view() else { return lost };
-        let before = std::mem::take(&mut self.without_majority_since);
-        for shard in view.topology.shards.keys().filter(|shard| context.lacks_majority(&view, **shard, now)) {
-            let since = before.get(shard).copied().unwrap_or(now);
-            self.without_majority_since.insert(*shard, since);
-            if now - since >= OVERDUE {
-                lost.insert(*shard);
-            }
-        }
-        lost
     }
 }

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use slotcast_base::codec::put_short;
 use slotcast_base::id::NodeId;
 use slotcast_base::metrics::Metrics;
-use slotcast_base::time::Clock;
+use slotcast_base::time::{Clock, Millis};
 use slotcast_net::bus::Bus;
 use slotcast_topology::view::View;
 use tokio::sync::oneshot;
@@ -52,12 +52,20 @@ impl Progress {
 }
 
 /// Hands what the cluster's other nodes send over to [`deliver`].
-pub fn accept(bus: &Bus, view: Arc<ArcSwap<View>>, inlet: Sender<Incoming>, metrics: Arc<Metrics>) {
+pub fn accept(
+    bus: &Bus,
+    view: Arc<ArcSwap<View>>,
+    inlet: Sender<Incoming>,
+    metrics: Arc<Metrics>,
+    clock: Clock,
+) {
     let (members, taker, senders) = (view.clone(), inlet.clone(), Mutex::default());
-    let numbered = move |from, body| match take(&members.load(), &mut senders.lock(), &taker, (from, body)) {
-        Ok(answer) => answer.map(|answer| answer.unwrap_or_default().into()).boxed(),
-        Err(answer) => ready(Bytes::from_static(answer)).boxed(),
-    };
+    let numbered =
+        move |from, body| match take(&members.load(), &mut senders.lock(), &taker, (from, body), clock.now())
+        {
+            Ok(answer) => answer.map(|answer| answer.unwrap_or_default().into()).boxed(),
+            Err(answer) => ready(Bytes::from_static(answer)).boxed(),
+        };
     bus.serve(STREAM_SERVICE, Arc::new(numbered));
     let unnumbered = move |from, body: Bytes| {
         let is_member = view.load().topology.nodes.contains_key(&from);
@@ -75,6 +83,7 @@ fn take(
     senders: &mut BTreeMap<NodeId, Progress>,
     inlet: &Sender<Incoming>,
     (from, body): (NodeId, Bytes),
+    now: Millis,
 ) -> Result<oneshot::Receiver<Vec<u8>>, &'static [u8]> {
     const AGAIN: &[u8] = &[];
     let (mut rest, members) = (&body[..], &view.topology.nodes);
@@ -90,7 +99,7 @@ fn take(
         Turn::Now => {}
     }
     let (messages, (answer, answered)) = (body.slice(body.len() - rest.len()..), oneshot::channel());
-    let published = Clock::System.now().saturating_sub(header.age);
+    let published = now.saturating_sub(header.age);
     inlet.send(body.len(), || Incoming { messages, published, answer: Some(answer) }).map_err(|_| AGAIN)?;
     progress.next = progress.next.saturating_add(1);
     Ok(answered)

@@ -13,11 +13,11 @@ use slotcast_base::durable;
 use slotcast_config::Config;
 use slotcast_net::bus::secret::{Key, OPEN, Secret, derive};
 use slotcast_session::context::Context;
-use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 use tracing::warn;
 
 use crate::node::settings::peers::{POLL, Peers};
+use crate::server::Server;
 
 const FILE: &str = "cluster-key";
 
@@ -37,21 +37,22 @@ pub fn password(config: &Config) -> Option<String> {
 
 /// Follows the password for ever. `first` is the [`password`] at the start.
 pub async fn follow(
-    context: Arc<Context>,
+    server: Arc<Server>,
     peers: Arc<Peers>,
     secret: Secret,
     first: Option<String>,
 ) -> Option<()> {
+    let context = &*server.context;
     let (config, mut changes) = (&context.config, context.users.changes());
     let Some(mut word) = first else {
-        keep(config, OPEN).await;
+        keep(&server, OPEN).await;
         return None;
     };
-    let key_of = async |word: String| spawn_blocking(move || derive(&word)).await.ok();
+    let key_of = async |word: String| server.workers.call(move || derive(&word)).await;
     let started = key_of(word.clone()).await?;
     let mut current = started;
     let recalling = config.clone();
-    let mut shared = spawn_blocking(move || recall(&recalling)).await.ok()?;
+    let mut shared = server.workers.call(move || recall(&recalling)).await?;
     loop {
         changes.borrow_and_update();
         // Taking the clients' password away must not open the bus.
@@ -62,8 +63,8 @@ pub async fn follow(
         secret.replace([current, shared.filter(|shared| *shared != current).unwrap_or(started)]);
         if shared == Some(current) || context.users.table().is_behind {
             changes.changed().await.ok()?;
-        } else if shared.is_none() && current == started || is_everywhere(&context, &peers, &secret).await {
-            keep(config, current).await;
+        } else if shared.is_none() && current == started || is_everywhere(context, &peers, &secret).await {
+            keep(&server, current).await;
             shared = Some(current);
         } else {
             let _ = timeout(POLL, changes.changed()).await;
@@ -88,9 +89,10 @@ fn recall(config: &Config) -> Option<Key> {
     Key::try_from(fs::read(path(config)).ok()?).ok().filter(|key| *key != OPEN)
 }
 
-async fn keep(config: &Config, key: Key) {
+async fn keep(server: &Server, key: Key) {
+    let config = &server.context.config;
     let file = path(config);
-    if let Ok(Err(error)) = spawn_blocking(move || write(&file, key)).await {
+    if let Some(Err(error)) = server.workers.call(move || write(&file, key)).await {
         warn!("{}: {error}; set cluster-secret before you change requirepass", path(config).display());
     }
 }

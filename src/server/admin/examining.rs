@@ -8,16 +8,18 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::join_all;
 use slotcast_base::id::NodeId;
+use slotcast_cluster::Cluster;
 use slotcast_cluster::standing::Inspector;
 use slotcast_net::bus::Bus;
 use slotcast_net::bus::call::{Lane, Peer};
 use slotcast_raft::wal::flush::Condition;
 use slotcast_session::VERSION;
 use slotcast_session::context::Context;
+use slotcast_session::shared::serving::MEETING;
 use slotcast_topology::Node;
 use slotcast_topology::health::impact::Impact;
 use slotcast_topology::health::report::{Known, Report};
-use slotcast_topology::health::{Health, Summary, examine};
+use slotcast_topology::health::{Health, Summary, examine, examine_on_arrival};
 use slotcast_topology::view::View;
 use tokio::runtime::Handle;
 use tokio::sync::{Mutex, watch};
@@ -66,18 +68,16 @@ impl Examiner {
     /// Answers the other nodes from now on.
     pub fn begin(
         context: Arc<Context>,
-        bus: Bus,
-        disk: Option<watch::Receiver<Condition>>,
-        inspector: Inspector,
+        cluster: &Cluster,
         refusals: Refusals,
         readings: Arc<Readings>,
     ) -> Arc<Self> {
         let last = Mutex::default();
         let examiner = Arc::new(Self {
             context,
-            bus,
-            disk,
-            inspector,
+            bus: cluster.bus().clone(),
+            disk: cluster.disk(),
+            inspector: cluster.inspector(),
             refusals,
             settings: Arc::default(),
             readings,
@@ -90,7 +90,8 @@ impl Examiner {
             let asked = asked.upgrade();
             let answered = async move {
                 let Some(examiner) = asked else { return Bytes::new() };
-                if body == SUMMARY {
+                // The asker takes a report for a refusal, and judges by itself.
+                if body == SUMMARY && !examiner.is_arriving() {
                     // Judging a large cluster takes a while, and the bus's tasks also carry the heartbeats.
                     let summary = runtime.spawn(async move { examiner.own_summary().await });
                     return serde_json::to_vec(&summary.await.ok()).unwrap_or_default().into();
@@ -205,9 +206,13 @@ impl Examiner {
         self.health_within(Duration::ZERO).await
     }
 
-    /// The result of an examination that began at most `age` ago.
+    /// The result of an examination that began at most `age` ago. A node that has just started first gets time to meet its cluster.
     async fn health_within(&self, age: Duration) -> Health {
         let asked = Instant::now();
+        let met_by = self.context.started + MEETING.as_millis() as u64;
+        while self.is_arriving() && self.context.clock.now() < met_by {
+            sleep(PACE).await;
+        }
         let mut last = self.last.lock().await;
         match &*last {
             Some((began, health)) if *began + age > asked => return health.clone(),
@@ -224,7 +229,16 @@ impl Examiner {
         let Some(view) = self.context.view() else { return Health::default() };
         let nodes = self.ask_all(&view).await;
         // What has become known while they were asked counts.
-        examine(&self.context.view().unwrap_or(view), &nodes)
+        let view = self.context.view().unwrap_or(view);
+        self.context
+            .is_arriving(&view)
+            .then(|| examine_on_arrival(&view, &nodes))
+            .flatten()
+            .unwrap_or_else(|| examine(&view, &nodes))
+    }
+
+    fn is_arriving(&self) -> bool {
+        self.context.view().is_some_and(|view| self.context.is_arriving(&view))
     }
 
     /// What every node says of itself now.

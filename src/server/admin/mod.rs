@@ -7,7 +7,6 @@ pub(crate) mod examining;
 pub(crate) mod health;
 pub(crate) mod key_counts;
 pub(crate) mod merging;
-pub mod readiness;
 pub(crate) mod refusals;
 pub(crate) mod scraping;
 pub(crate) mod sentinel;

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use arc_swap::ArcSwap;
 use slotcast_base::id::GroupId;
 use slotcast_session::context::Context;
 use slotcast_session::shared::outage::Outage;
+use slotcast_session::shared::serving::Serving;
 use slotcast_shard::Shard;
 use slotcast_topology::health::impact::Impact;
 use slotcast_topology::view::View;
@@ -23,8 +23,6 @@ pub struct Refusals {
     pub shards: Arc<ArcSwap<BTreeMap<GroupId, Arc<Shard>>>>,
     /// Its scripts that hold keys.
     pub scripts: Arc<LongScripts>,
-    /// Whether it is shutting down.
-    pub is_stopping: Arc<AtomicBool>,
 }
 
 impl Refusals {
@@ -32,22 +30,20 @@ impl Refusals {
     pub fn findings(&self, context: &Context) -> Findings {
         // Health says of a node without a cluster what it waits for.
         let is_member = context.view().is_some_and(|view| !view.topology.shards.is_empty());
-        let found = [
-            (self.is_stopping.load(Relaxed), "is shutting down. Stop no other node until it is back."),
-            (
-                is_member && matches!(context.outage(), Some(Outage::CutOff | Outage::Leaderless)),
-                "sends its clients away, because it reaches no leader. Look at its network.",
-            ),
-            (
-                is_member && context.users.table().is_behind,
-                "has yet to learn the cluster's users. Wait for it.",
-            ),
-            (
-                context.view().is_some_and(|view| self.lacks_slots(&view)),
-                "leads a shard that has missed a slot migration, so followers cannot read it. That is mended once all nodes are upgraded.",
-            ),
-        ];
-        let troubles = found.into_iter().filter(|(holds, _)| *holds).map(|(_, sentence)| sentence.to_owned());
+        let state = match context.serving() {
+            _ if context.is_stopping() => Some("is shutting down. Stop no other node until it is back."),
+            _ if !is_member => None,
+            Serving::Out(Outage::CutOff | Outage::Leaderless, _) => {
+                Some("sends its clients away, because it reaches no leader. Look at its network.")
+            }
+            Serving::Unknown => Some("has yet to catch up with its cluster. Wait for it."),
+            // Health finds the causes of the other states in the topology, and in the reports on disks and replicas.
+            _ => None,
+        };
+        let missed_move = context.view().is_some_and(|view| self.lacks_slots(&view)).then_some(
+            "leads a shard that has missed a slot migration, so followers cannot read it. That is mended once all nodes are upgraded.",
+        );
+        let troubles = state.into_iter().chain(missed_move).map(str::to_owned);
         let mut findings = Findings { troubles: troubles.collect(), ..Findings::default() };
         check_held_requests(context, &self.scripts, &mut findings);
         findings

@@ -5,6 +5,8 @@
 //! balancers and probes, which have no password.
 
 use std::convert::Infallible;
+use std::future::poll_fn;
+use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,16 +26,18 @@ use slotcast_event_loop::spawn_boxed;
 use slotcast_net::tls::ClientAuth;
 use slotcast_session::context::Context;
 use slotcast_session::info::exposition::page;
+use slotcast_session::shared::serving::Serving;
 use slotcast_session::users::login::Login;
 use slotcast_session::users::sight::Sight;
-use tokio::net::TcpListener;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 use tracing::warn;
 
 use crate::server::Server;
 use crate::server::admin::health::verdict;
-use crate::server::admin::readiness;
+use crate::server::connection::socket::{Accepted, Listener};
 use crate::server::console::history::Span;
 use crate::server::console::viewer::{Viewer, may_send};
 use crate::server::console::{chart, files, state};
@@ -57,11 +61,27 @@ const MEMBER: &str = "/member";
 const FORMAT: HeaderValue = HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8");
 const CHALLENGE: HeaderValue = HeaderValue::from_static("Basic realm=\"slotcast\"");
 
+/// A scraper's connection.
+trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
+
+/// The connection, and where it comes from.
+fn open(accepted: Accepted) -> io::Result<(Box<dyn Stream>, SocketAddr)> {
+    match accepted {
+        Accepted::Tcp(stream) | Accepted::Unix(stream) => {
+            let from = stream.peer_addr()?;
+            Ok((Box::new(TcpStream::from_std(stream)?), from))
+        }
+        Accepted::Simulated(wire) => Ok((Box::new(wire), ([127, 0, 0, 1], 0).into())),
+    }
+}
+
 /// Answers on a listener, for ever.
-pub async fn answer(listener: TcpListener, server: Arc<Server>) {
+pub async fn answer(mut listener: Box<dyn Listener>, server: Arc<Server>) {
     let free = Arc::new(Semaphore::new(AT_ONCE));
     while let Ok(turn) = free.clone().acquire_owned().await {
-        let (stream, from) = match listener.accept().await {
+        let accepted = match poll_fn(|task| listener.poll_accept(task)).await {
             Ok(accepted) => accepted,
             Err(error) => {
                 warn!(%error, "cannot accept a connection to metrics-port");
@@ -69,6 +89,8 @@ pub async fn answer(listener: TcpListener, server: Arc<Server>) {
                 continue;
             }
         };
+        // A check of the port alone may have reset its connection by now.
+        let Ok((stream, from)) = open(accepted) else { continue };
         let server = server.clone();
         spawn_boxed(async move {
             let _turn = turn;
@@ -94,9 +116,9 @@ async fn respond(server: &Server, from: SocketAddr, request: &Request<()>) -> Re
         return refusal(StatusCode::METHOD_NOT_ALLOWED, "GET reads the figures.\n");
     }
     match path {
-        "/ready" => match readiness::obstacle(server) {
-            Some(why) => refusal(StatusCode::SERVICE_UNAVAILABLE, &format!("not ready: {why}\n")),
-            None => Response::new("ready\n".to_owned()),
+        "/ready" => match context.serving() {
+            ready @ Serving::Ready => Response::new(format!("{ready}\n")),
+            other => refusal(StatusCode::SERVICE_UNAVAILABLE, &format!("{other}\n")),
         },
         "/live" => Response::new("live\n".to_owned()),
         MEMBER => membership(context, request.uri().query().unwrap_or_default()),

@@ -101,6 +101,10 @@ impl Connection {
 
     /// To be called at an obstacle. Returns whether the client has closed, in which case no further request of it begins.
     pub(crate) fn close_if_abandoned(&mut self) -> bool {
+        #[cfg(feature = "broken")]
+        if slotcast_base::broken::breaks(slotcast_base::broken::Rule::ClosedClientKept) {
+            return false;
+        }
         let is_abandoned = self.socket.is_abandoned();
         self.closing |= is_abandoned;
         self.refused |= is_abandoned;
@@ -249,6 +253,10 @@ impl Authors for Server {
     }
 
     fn drop_if_closed(&self, author: u64) -> bool {
+        #[cfg(feature = "broken")]
+        if slotcast_base::broken::breaks(slotcast_base::broken::Rule::ClosedClientKept) {
+            return false;
+        }
         let Some(client) = self.context.clients.find(author) else { return true };
         let has_closed = client.has_closed();
         if has_closed {

@@ -4,7 +4,7 @@
 use std::io;
 use std::mem::MaybeUninit;
 use std::pin::Pin;
-use std::task::{Context as TaskContext, Poll, Waker};
+use std::task::{Context as TaskContext, Poll, Waker, ready};
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -12,7 +12,7 @@ use rustls::server::UnbufferedServerConnection;
 use slotcast_net::tls::stream::TlsStream;
 use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
-use tokio::net::TcpStream;
+use tokio::net::{TcpListener, TcpStream};
 use tokio::time::sleep;
 
 /// A socket over which a client speaks TLS.
@@ -25,6 +25,37 @@ pub(crate) const ABANDONED_CHECK: Duration = Duration::from_secs(1);
 pub trait Wire: AsyncRead + AsyncWrite + Send + Sync + Unpin {
     /// Whether the client has closed its end.
     fn is_abandoned(&self) -> bool;
+}
+
+/// A client that has connected.
+pub enum Accepted {
+    /// At a TCP port.
+    Tcp(std::net::TcpStream),
+    /// At the Unix socket. Reading, writing and closing are the same calls for both kinds of socket. So connections need no second
+    /// kind, and no branch for it; only addresses and TCP's options must not be asked for.
+    Unix(std::net::TcpStream),
+    /// In a simulation.
+    Simulated(Box<dyn Wire>),
+}
+
+/// An open port.
+pub trait Listener: Send {
+    /// Takes the next client.
+    fn poll_accept(&mut self, task: &mut TaskContext<'_>) -> Poll<io::Result<Accepted>>;
+
+    /// Closes the next client's connection, even if no task has been told of it yet. It is an error if none waits.
+    fn discard(&mut self) -> io::Result<()>;
+}
+
+impl Listener for TcpListener {
+    fn poll_accept(&mut self, task: &mut TaskContext<'_>) -> Poll<io::Result<Accepted>> {
+        let (stream, _) = ready!(TcpListener::poll_accept(self, task))?;
+        Poll::Ready(stream.into_std().map(Accepted::Tcp))
+    }
+
+    fn discard(&mut self) -> io::Result<()> {
+        SockRef::from(&*self).accept().map(drop)
+    }
 }
 
 /// See the module's documentation.

@@ -5,15 +5,13 @@ use std::io::{self, ErrorKind};
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::{FileTypeExt, PermissionsExt, chown};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::task::{Context, Poll, ready};
 
 use slotcast_config::setting::Startup;
-use slotcast_topology::PortKind;
 use socket2::{Domain, SockAddr, SockRef, Socket, Type};
 use tokio::net::UnixListener;
 
-use crate::server::Server;
-use crate::server::connection::listener::{Accepted, serve_each};
+use crate::server::connection::socket::{Accepted, Listener};
 
 /// The socket's file, which is removed with this.
 pub struct SocketFile(PathBuf);
@@ -80,14 +78,13 @@ fn remove_stale(path: &Path, address: &SockAddr) -> io::Result<()> {
     }
 }
 
-/// Accepts until the node closes its ports.
-pub async fn accept(listener: UnixListener, server: Arc<Server>) {
-    let listener = &listener;
-    let next = || async move {
-        // Reading, writing and closing are the same calls for both kinds of socket. So connections need no second kind, and no
-        // branch for it; only addresses and TCP's options must not be asked for.
-        let stream = OwnedFd::from(listener.accept().await?.0.into_std()?).into();
-        Ok(Accepted { stream, port: PortKind::default(), is_unix: true })
-    };
-    serve_each(SockRef::from(listener), PortKind::default(), next, &server).await;
+impl Listener for UnixListener {
+    fn poll_accept(&mut self, task: &mut Context<'_>) -> Poll<io::Result<Accepted>> {
+        let (stream, _) = ready!(UnixListener::poll_accept(self, task))?;
+        Poll::Ready(Ok(Accepted::Unix(OwnedFd::from(stream.into_std()?).into())))
+    }
+
+    fn discard(&mut self) -> io::Result<()> {
+        SockRef::from(&*self).accept().map(drop)
+    }
 }

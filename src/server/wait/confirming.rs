@@ -5,6 +5,7 @@ use std::sync::Arc;
 use futures::future::join_all;
 use slotcast_base::time::Millis;
 use slotcast_command::needs::likely_key;
+use slotcast_session::shared::serving::FRESH;
 use slotcast_session::table::entry_of;
 use slotcast_shard::Shard;
 use slotcast_shard::asker::PieceReply;
@@ -14,7 +15,7 @@ use slotcast_wire::slot::slot_of;
 use tokio::time::{Instant, timeout_at};
 
 use crate::server::connection::Connection;
-use crate::server::dispatch::routing::standalone::{FRESH, can_follow};
+use crate::server::dispatch::routing::standalone::can_follow;
 use crate::server::script::spared::Spared;
 use crate::server::wait::confirmed::AsOf;
 

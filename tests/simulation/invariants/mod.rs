@@ -11,6 +11,7 @@ pub mod logs;
 pub mod near;
 pub mod once;
 pub mod owners;
+pub mod ports;
 pub mod replicas;
 pub mod staleness;
 pub mod unserved;

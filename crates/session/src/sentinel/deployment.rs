@@ -11,10 +11,7 @@ use tokio::time::Instant;
 use crate::Session;
 use crate::cluster::naming::Naming;
 use crate::context::Context;
-
-/// Milliseconds after its start in which a node may miss the master only because it has yet to meet it. node-redis stops for a
-/// second whenever it is told that the master is down.
-const MEETING: u64 = 1000;
+use crate::shared::serving::Serving;
 
 /// One port of a node.
 pub struct Instance {
@@ -74,7 +71,8 @@ impl Deployment {
             Some(Instance { node: id, host: naming.host(node), port, down_since })
         };
 
-        let outage = context.clients.outage.since(&view);
+        let serving = context.serving_in(&view);
+        let outage = if let Serving::Out(_, since) = serving { Some(since) } else { None };
         let known = view.sentinel_master().filter(|_| outage.is_none());
         let named = known.map(|(id, _)| id).or_else(|| likely_master(&view))?;
         let mut master = instance(named, topology.nodes.get(&named)?.standalone.data)?;
@@ -101,8 +99,10 @@ impl Deployment {
         let quorum = topology.shards.values().next()?.voting().count() / 2 + 1;
         let name = context.config.startup.sentinel_name.clone();
         let deployment = Self { name, master, replicas, sentinels, quorum, view };
+        // The node may miss the master only because it has yet to meet it, and node-redis stops for a second whenever it is told
+        // that the master is down.
         let is_unsure = deployment.master.is_down() || deployment.is_tentative();
-        (!is_unsure || context.clock.now() >= context.started + MEETING).then_some(deployment)
+        (!is_unsure || serving != Serving::Unknown).then_some(deployment)
     }
 
     /// Whether the master is only this node's guess: it misses the recorded one, which the others may still reach.

@@ -17,7 +17,6 @@ use slotcast_tracking::rings::Wake;
 
 use crate::shared::holdings::{Holdings, Share};
 use crate::shared::near_cache::NearCache;
-use crate::shared::outage::Declared;
 use crate::shared::pause::Pause;
 use crate::state::tracking::Tracking;
 
@@ -264,8 +263,6 @@ pub struct Clients {
     held: Arc<AtomicU64>,
     /// Whether their requests are held back.
     pub pause: Pause,
-    /// Whether they are sent to other nodes.
-    pub outage: Declared,
     /// DEBUG SET-FENCE 0: they are kept even if the node was given up.
     pub are_unfenced: AtomicBool,
     /// Held by whoever chooses connections to close: one at a time is enough.

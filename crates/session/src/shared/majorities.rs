@@ -26,7 +26,7 @@ impl Context {
     /// Whether a shard has no leader, or one that has been without a majority for longer than a failover takes.
     pub fn is_leaderless(&self, view: &View, shard: GroupId) -> bool {
         view.leader(shard).is_none()
-            || self.lost_majorities.load().contains(&shard)
+            || self.observations.lost_majorities.load().contains(&shard)
                 && self.lacks_majority(view, shard, Instant::now())
     }
 }

@@ -13,3 +13,4 @@ pub mod outage;
 mod pause;
 pub mod proposed;
 pub mod saves;
+pub mod serving;

@@ -1,8 +1,11 @@
 //! Why a node of a cluster cannot serve, and whether that has lasted long enough to send its clients to another.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 
+use arc_swap::ArcSwap;
 use parking_lot::Mutex;
+use slotcast_base::id::GroupId;
 use slotcast_topology::view::View;
 use tokio::time::Instant;
 
@@ -49,6 +52,19 @@ pub fn is_cut_off(view: &View) -> bool {
     reached == 0 || reached < shards.len() && is_minority
 }
 
+/// What the serving state depends on that no single view shows.
+#[derive(Default)]
+pub struct Observations {
+    /// The outage that has lasted long enough to send clients away.
+    pub outage: Declared,
+    /// The node is shutting down.
+    pub is_stopping: AtomicBool,
+    /// The node has met all others since it learnt the topology, or has had time to.
+    pub has_arrived: AtomicBool,
+    /// The shards whose leaders have lacked a majority for seconds.
+    pub lost_majorities: ArcSwap<BTreeSet<GroupId>>,
+}
+
 /// The outage for which a node sends its clients away.
 #[derive(Default)]
 pub struct Declared {
@@ -73,17 +89,10 @@ impl Declared {
         self.is_on.load(SeqCst)
     }
 
-    /// When the [current](Self::current) outage was declared.
-    pub fn since(&self, view: &View) -> Option<Instant> {
-        self.current(view)?;
-        self.outage.lock().map(|(_, since)| since)
-    }
-
-    /// As it is now: one that a view has shown ends with the first view that doesn't.
-    pub fn current(&self, view: &View) -> Option<Outage> {
-        let (outage, _) = (*self.outage.lock())?;
-        match outage {
-            Outage::CutOff | Outage::Leaderless => Outage::seen_in(view),
+    /// As it is now, and when it was declared. One that a view has shown ends with the first view that doesn't.
+    pub fn current(&self, view: &View) -> Option<(Outage, Instant)> {
+        match (*self.outage.lock())? {
+            (Outage::CutOff | Outage::Leaderless, since) => Some((Outage::seen_in(view)?, since)),
             lasting => Some(lasting),
         }
     }

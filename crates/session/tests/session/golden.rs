@@ -131,7 +131,7 @@ impl Runner {
             saves: Saves::new(START),
             rewrites: Saves::new(START),
             import_watch: Default::default(),
-            lost_majorities: Default::default(),
+            observations: Default::default(),
             keyspaces: Arc::new(ArcSwap::from_pointee(keyspaces)),
             groups: Arc::default(),
             gathering: Arc::default(),

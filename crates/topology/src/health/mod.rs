@@ -124,6 +124,30 @@ pub fn examine(view: &View, nodes: &BTreeMap<NodeId, Known>) -> Health {
     Health { state, sentences: found.into_iter().map(|(_, sentence)| sentence).collect(), import, impacts }
 }
 
+/// What a node finds that has yet to catch up with its cluster. Its view may be of the past, so only the nodes' own reports count.
+///
+/// `None`: they show no working cluster either. Nobody leads some shard, or no other node hears the metadata group's leader.
+pub fn examine_on_arrival(view: &View, nodes: &BTreeMap<NodeId, Known>) -> Option<Health> {
+    let case = Case { view, nodes };
+    let is_led = |shard| case.reports().any(|(_, report)| report.led.contains_key(shard));
+    if !view.topology.shards.keys().all(is_led) {
+        return None;
+    }
+    let is_governed = |report: &Report| report.standing.as_ref().is_some_and(|standing| standing.is_governed);
+    let (informed, _) = case.reports().find(|(id, report)| *id != view.me && is_governed(report))?;
+    let mut sentences = vec![format!(
+        "This node does not know yet how its cluster is. Ask again, or ask {}.",
+        case.name(informed)
+    )];
+    sentences.extend(case.reports().flat_map(|(id, report)| case.troubles(&case.name(id), report, 0)));
+    Some(Health {
+        state: State::Degraded,
+        sentences,
+        import: import_of(nodes),
+        impacts: case.reported_impacts(),
+    })
+}
+
 struct Case<'a> {
     view: &'a View,
     nodes: &'a BTreeMap<NodeId, Known>,
@@ -302,6 +326,21 @@ mod tests {
         std::sync::Arc::make_mut(&mut view.topology).nodes.values_mut().for_each(|node| node.version = 6);
         nodes.remove(&id(3));
         assert_says(&examine(&view, &nodes), State::Degraded, &["h:7003 does not say how it is"]);
+    }
+
+    #[test]
+    fn a_node_that_arrives_in_a_working_cluster_reports_no_failure() {
+        let view = view(&[2, 3], 3);
+        let mut nodes = well();
+        assert_eq!(examine_on_arrival(&view, &nodes), None);
+        let standing = Some(report::Standing { is_governed: true, ..Default::default() });
+        nodes.insert(id(3), Known::Says(Report { standing, ..leading(&[3]) }, 0));
+        assert_eq!(examine(&view, &nodes).state, State::Down);
+        let health = examine_on_arrival(&view, &nodes).unwrap();
+        assert_says(&health, State::Degraded, &["or ask h:7003"]);
+        assert!(health.impacts.is_empty());
+        nodes.insert(id(2), Known::Silent(Duration::ZERO));
+        assert_eq!(examine_on_arrival(&view, &nodes), None, "a shard is really down");
     }
 
     #[test]

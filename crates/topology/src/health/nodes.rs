@@ -41,7 +41,7 @@ impl Case<'_> {
         sentences.into_iter().map(|sentence| (State::Degraded, sentence)).collect()
     }
 
-    fn troubles(&self, name: &str, report: &Report, ahead: i64) -> Vec<String> {
+    pub(super) fn troubles(&self, name: &str, report: &Report, ahead: i64) -> Vec<String> {
         let troubles = report.standing.iter().flat_map(|standing| &standing.troubles);
         let mut found: Vec<String> = troubles.map(|trouble| format!("{name} {trouble}")).collect();
         if let Some(why) = &report.disk_trouble {

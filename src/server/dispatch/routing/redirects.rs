@@ -38,10 +38,10 @@ pub fn route_channels(
         return Ok(());
     }
     let (Some(view), Ok(needs)) = (&turn.view, needs(command, args)) else { return Ok(()) };
-    let outage = &turn.server.context.clients.outage;
+    let outage = &turn.server.context.observations.outage;
     let is_passed_on = outage.is_on()
         && matches!(command.name, "publish" | "spublish")
-        && matches!(outage.current(view), Some(Outage::Leaving | Outage::Removed));
+        && matches!(outage.current(view), Some((Outage::Leaving | Outage::Removed, _)));
     match if is_passed_on { Needs::Slot(slot_of(args.at(1))) } else { needs } {
         Needs::Slot(slot) => match route(view, slot, !is_passed_on, session.port) {
             Route::Lead(_) | Route::Follow(_) => Ok(()),

@@ -2,7 +2,6 @@
 //! read waits until this node's replica is as new as its leader's. Without a replica that could serve, all is relayed to the leader.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use slotcast_base::id::GroupId;
 use slotcast_base::version;
@@ -15,6 +14,7 @@ use slotcast_keyspace::locked::Needs;
 use slotcast_raft::group::Group;
 use slotcast_session::Session;
 use slotcast_session::remedy::with_remedy;
+use slotcast_session::shared::serving::FRESH;
 use slotcast_shard::Shard;
 use slotcast_wire::args::Args;
 use slotcast_wire::redirect::Redirect;
@@ -24,9 +24,6 @@ use tokio::time::Instant;
 use crate::server::dispatch::afar::Afar;
 use crate::server::dispatch::step::{Obstacle, Refusal};
 use crate::server::dispatch::turn::Turn;
-
-/// A replica that is further behind than this is passed over: after a night away it would keep its node's clients waiting.
-pub const FRESH: Duration = Duration::from_secs(2);
 
 /// The reads without keys that are about all keys.
 const WALKS: [&str; 4] = ["scan", "keys", "dbsize", "randomkey"];

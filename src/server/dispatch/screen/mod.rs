@@ -8,8 +8,6 @@ mod failed_save;
 mod pause;
 mod replica_port;
 
-use std::sync::atomic::Ordering::Relaxed;
-
 use slotcast_base::time::Millis;
 use slotcast_command::error::CommandError;
 use slotcast_command::needs::needs;
@@ -58,10 +56,10 @@ impl Screen {
         let context = &*server.context;
         let is_paused = context.clients.pause.is_on(now);
         let checks_all = is_paused
-            || session.port.standalone && context.clients.outage.is_on()
+            || session.port.standalone && context.observations.outage.is_on()
             || is_named_replica(session, context)
             || context.refuses_writes()
-            || server.is_stopping.load(Relaxed);
+            || context.is_stopping();
         Self { is_paused, checks_all }
     }
 
@@ -133,7 +131,7 @@ fn check_unusual_state<'a>(
 ) -> Option<Step> {
     let context = &turn.server.context;
     let amendments = client.outbox.amendments.count();
-    if entry.session.is_none() && turn.server.is_stopping.load(Relaxed) {
+    if entry.session.is_none() && context.is_stopping() {
         turn.server.latecomers.note(client.session, turn.now);
     }
     if amendments > 0

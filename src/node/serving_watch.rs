@@ -1,15 +1,20 @@
-//! Makes the clients of a node that cannot serve leave it.
+//! Keeps the observations behind the [serving state](slotcast_session::shared::serving), and makes the clients of a node that cannot
+//! serve leave it.
 //!
 //! Clients of Sentinels and load balancers look for another node only when their connection ends, and a subscriber learns in no other
 //! way that it hears nothing. So once an [`Outage`] has lasted longer than any request waits for a leader, their connections are
 //! closed. Cluster clients are left alone unless they subscribe: they follow the slot map.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use slotcast_base::id::GroupId;
 use slotcast_raft::wal::flush::Condition;
 use slotcast_session::context::Context;
 use slotcast_session::shared::outage::Outage;
+use slotcast_session::shared::serving::MEETING;
 use slotcast_shard::log::piece::OUTCOME_TIMEOUT;
 use slotcast_topology::Shard;
 use slotcast_topology::view::View;
@@ -21,6 +26,8 @@ use tracing::{info, warn};
 const LOOK: Duration = Duration::from_millis(100);
 /// Added to a request's patience, so that those which waited when the outage began have their answers.
 const MARGIN: Duration = Duration::from_secs(1);
+/// No failover keeps a leader without a majority for so long.
+const OVERDUE: Duration = Duration::from_secs(3);
 
 /// What is remembered between two looks.
 #[derive(Default)]
@@ -29,6 +36,9 @@ struct Watch {
     lasted: Duration,
     /// Of the last topology that had this node: whether it was to stay.
     was_to_stay: Option<bool>,
+    /// How much of the time to meet the other nodes is used up.
+    meeting: Duration,
+    without_majority_since: BTreeMap<GroupId, Instant>,
 }
 
 impl Watch {
@@ -57,6 +67,29 @@ impl Watch {
             _ => None,
         }
     }
+
+    /// Whether a node that this one misses is really away. While this one `is_behind` the metadata group, it may look for former ones.
+    fn has_arrived(&mut self, view: &View, is_behind: bool, passed: Duration) -> bool {
+        self.meeting = match is_behind {
+            true => Duration::ZERO,
+            false if view.unreachable.is_empty() => MEETING,
+            false => MEETING.min(self.meeting + passed),
+        };
+        self.meeting == MEETING
+    }
+
+    fn lost_majorities(&mut self, context: &Context, view: &View, now: Instant) -> BTreeSet<GroupId> {
+        let mut lost = BTreeSet::new();
+        let before = std::mem::take(&mut self.without_majority_since);
+        for shard in view.topology.shards.keys().filter(|shard| context.lacks_majority(view, **shard, now)) {
+            let since = before.get(shard).copied().unwrap_or(now);
+            self.without_majority_since.insert(*shard, since);
+            if now - since >= OVERDUE {
+                lost.insert(*shard);
+            }
+        }
+        lost
+    }
 }
 
 /// Watches for ever. `routes` changes with the view; `disk` says how the write-ahead log is, if there is one.
@@ -67,12 +100,18 @@ pub async fn watch(
 ) {
     let (mut watch, mut declared, mut looks) = (Watch::default(), None, interval(LOOK));
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut users = context.users.changes();
+    let observations = &context.observations;
     loop {
         let passed = tokio::select! {
             _ = looks.tick() => LOOK,
             Ok(()) = routes.changed() => Duration::ZERO,
+            Ok(()) = users.changed() => Duration::ZERO,
         };
+        let is_behind = context.users.table().is_behind;
         let Some(view) = context.view() else { return };
+        observations.has_arrived.store(watch.has_arrived(&view, is_behind, passed), Relaxed);
+        observations.lost_majorities.store(Arc::new(watch.lost_majorities(&context, &view, Instant::now())));
         let grace = context.config.live().cluster_park_timeout.max(OUTCOME_TIMEOUT) + MARGIN;
         let has_disk_failed =
             disk.as_ref().is_some_and(|disk| matches!(*disk.borrow(), Condition::Failed(_)));
@@ -82,7 +121,7 @@ pub async fn watch(
             (_, Some(Outage::Leaving)) | (None, None) => {}
             (_, Some(_)) => close_latecomers(&context, grace),
             (Some(_), None) => {
-                context.clients.outage.set(None, Instant::now());
+                observations.outage.set(None, Instant::now());
                 info!("this node can serve clients");
             }
         }
@@ -106,7 +145,7 @@ fn declare(context: &Context, outage: Outage) {
     };
     // Before it, so that none of them is refused; and again for those that have connected meanwhile.
     let clients = send_away();
-    context.clients.outage.set(Some(outage), Instant::now());
+    context.observations.outage.set(Some(outage), Instant::now());
     send_away();
     // A node that has yet to find its cluster has said so itself.
     if clients > 0 {

@@ -1,0 +1,130 @@
+//! Whether this node can serve: the one state that `/ready`, `ROLE`, the Sentinel port and health read.
+//!
+//! The state is derived when it is asked for, and asks no other node. It only directs clients: the fence, leases and the bound on
+//! staleness guard their requests, each with a check and a deadline of its own.
+
+use std::fmt;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use slotcast_base::id::GroupId;
+use slotcast_raft::group::Group;
+use slotcast_topology::view::View;
+use tokio::time::Instant;
+
+use crate::context::Context;
+use crate::shared::outage::Outage;
+
+/// A replica that was as new as its leader's within this time is up to date. A failover takes less. One that is further behind
+/// is passed over: after a night away it would keep its node's clients waiting.
+pub const FRESH: Duration = Duration::from_secs(2);
+/// A node that has learnt its cluster's topology meets the living nodes within this time.
+pub const MEETING: Duration = Duration::from_secs(1);
+
+/// Whether a node can serve. Where several states apply, it is in the first.
+///
+/// A failover concerns all nodes at once and is only a pause, so no state depends on a shard having a leader at this moment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Serving {
+    /// It has sent its clients to other nodes since this moment.
+    Out(Outage, Instant),
+    /// It is shutting down.
+    Stopping,
+    /// Not known yet: it has still to learn the topology, or to meet the other nodes. That is neither ready nor a failure.
+    Unknown,
+    /// Its clients stay, but new ones are better off elsewhere.
+    Unready(Hindrance),
+    /// Clients should come here.
+    Ready,
+}
+
+/// What keeps a node from being ready.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Hindrance {
+    /// The topology does not have the node, or not to stay.
+    NoMember,
+    /// The node reaches no majority of this shard.
+    NoQuorum(GroupId),
+    /// The node's replica of this shard is not [`FRESH`].
+    Stale(GroupId),
+}
+
+/// The answer of `/ready`.
+impl fmt::Display for Serving {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Ready => write!(f, "ready"),
+            Self::Out(outage, _) => write!(f, "not ready: the node cannot serve: {}", outage.words()),
+            Self::Stopping => write!(f, "not ready: the node is shutting down"),
+            Self::Unknown | Self::Unready(Hindrance::NoMember) => {
+                write!(f, "not ready: the node is joining or leaving its cluster")
+            }
+            Self::Unready(Hindrance::NoQuorum(shard)) => {
+                write!(f, "not ready: most replicas of {shard} do not answer")
+            }
+            Self::Unready(Hindrance::Stale(shard)) => {
+                write!(f, "not ready: this node's replica of {shard} is not up to date")
+            }
+        }
+    }
+}
+
+impl Context {
+    /// The state as of now.
+    pub fn serving(&self) -> Serving {
+        match self.view() {
+            Some(view) => self.serving_in(&view),
+            None if self.is_stopping() => Serving::Stopping,
+            None => Serving::Ready,
+        }
+    }
+
+    /// The state of a cluster's node, for a caller that goes by this view.
+    pub fn serving_in(&self, view: &View) -> Serving {
+        if let Some((outage, since)) = self.observations.outage.current(view) {
+            return Serving::Out(outage, since);
+        }
+        if self.is_stopping() {
+            return Serving::Stopping;
+        }
+        if self.is_arriving(view) {
+            return Serving::Unknown;
+        }
+        self.hindrance(view, Instant::now()).map_or(Serving::Ready, Serving::Unready)
+    }
+
+    /// The reason for [`Serving::Out`]. Requests ask for this alone, because it takes no look at the replicas.
+    pub fn outage(&self) -> Option<Outage> {
+        self.observations.outage.current(&*self.view()?).map(|(outage, _)| outage)
+    }
+
+    /// The reason for [`Serving::Unknown`]. It may outlast that state: a node that waits long for its cluster sends its clients away.
+    pub fn is_arriving(&self, view: &View) -> bool {
+        let is_meeting = !self.observations.has_arrived.load(Relaxed) && !view.unreachable.is_empty();
+        is_meeting || self.users.table().is_behind
+    }
+
+    /// Whether the node is shutting down, whatever else applies.
+    #[inline]
+    pub fn is_stopping(&self) -> bool {
+        self.observations.is_stopping.load(Relaxed)
+    }
+
+    fn hindrance(&self, view: &View, now: Instant) -> Option<Hindrance> {
+        if !view.topology.staying().any(|id| id == view.me) {
+            return Some(Hindrance::NoMember);
+        }
+        let groups = self.groups.load();
+        let is_fresh = |group: &Group| {
+            group.is_within(FRESH, now)
+                || group.as_of().is_some_and(|as_of| now.saturating_duration_since(as_of) <= FRESH)
+        };
+        view.topology.shards.keys().find_map(|shard| {
+            if !view.reaches_quorum(*shard) {
+                return Some(Hindrance::NoQuorum(*shard));
+            }
+            let is_stale = view.keeps_copy(*shard) && !groups.get(shard).is_some_and(is_fresh);
+            is_stale.then_some(Hindrance::Stale(*shard))
+        })
+    }
+}
