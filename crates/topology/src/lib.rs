@@ -262,14 +262,17 @@ impl Shard {
     }
 
     /// Whether a node has a copy that no other one has taken over from, as far as is published.
-    ///
-    /// Before the first leader only founders have data. A replica that the planner has assigned since is empty.
     pub fn counts_on(&self, node: NodeId) -> bool {
-        let has_data = match self.leadership {
-            Some(leadership) => leadership.node == node,
-            None => self.founders.values().any(|founder| founder.node == node),
+        self.member_on(node).is_some() && self.leadership.is_none_or(|leadership| leadership.node == node)
+    }
+
+    /// Whether no leader is published and the only founder, on another node, still has its replica. So it is right after a forced
+    /// recovery, when the replicas that the planner has assigned since are empty.
+    pub fn rests_on_another_than(&self, node: NodeId) -> bool {
+        let is_there = |(member, founder): (&MemberId, &Founder)| {
+            founder.node != node && self.member_on(founder.node) == Some(*member)
         };
-        has_data && self.member_on(node).is_some()
+        self.leadership.is_none() && self.founders.len() == 1 && self.founders.iter().all(is_there)
     }
 
     /// Whether a node's copy votes, and so may lead.

@@ -239,7 +239,10 @@ fn place(
         Some((same_place(known), likeness, find(*other).err()?, *other))
     });
     let went_alone = topology.origin.is_some();
-    let is_needed = |id| went_alone && topology.shards.values().any(|shard| shard.counts_on(id));
+    let is_needed = |id| {
+        went_alone
+            && topology.shards.values().any(|shard| shard.counts_on(id) && !shard.rests_on_another_than(id))
+    };
     match gone.filter(|(.., silent, old)| *silent < replace_after || !is_needed(*old)).max() {
         Some((same_place, _, silent, old)) if !is_needed(old) && (same_place || silent >= replace_after) => {
             Ok(Change::Replace { old, id: *id, node: node.recorded_in(topology.version) })
