@@ -21,6 +21,8 @@ use crate::model::world::{BOUND, Flying, KEYS, REPLICAS, SHARDS, World, key};
 const STEPS: usize = 700;
 /// CI plays these; `SEEDS=5000 cargo test -p slotcast-near-cache model` plays more.
 const SEEDS: u64 = 200;
+/// Always played too: a late reply once brought back a value older than one that had been served.
+const ONCE_FAILED: [u64; 1] = [740];
 /// All shards must be followed again so soon after all is well.
 const RECOVERY: u64 = 10_000;
 
@@ -150,7 +152,7 @@ fn play(seed: u64, broken: Option<Rule>) -> Result<u64, String> {
 fn no_entry_is_served_beyond_the_bound_and_none_stays_wrong() {
     let seeds = std::env::var("SEEDS").ok().and_then(|seeds| seeds.parse().ok()).unwrap_or(SEEDS);
     let mut served = 0;
-    for seed in 0..seeds {
+    for seed in (0..seeds).chain(ONCE_FAILED) {
         served += play(seed, None).unwrap_or_else(|wrong| panic!("seed {seed}: {wrong}"));
     }
     assert!(served > 150 * seeds, "{served} hits: the model hardly serves");
