@@ -1,7 +1,7 @@
 //! A cluster out of nodes that were started as Redis Cluster's tutorial does, and brought together as `redis-cli --cluster`
 //! does it.
 
-use std::time::{Duration, Instant};
+use slotcast_testkit::poll::until;
 
 use crate::nodes::{Cluster, Connection, LIMIT, ask};
 
@@ -14,14 +14,6 @@ fn confirm(port: u16, words: &str) {
     assert_eq!(Connection::open(port).ask(words), "+OK", "{words}");
 }
 
-fn until(what: &str, done: impl Fn() -> bool) {
-    let begun = Instant::now();
-    while !done() {
-        assert!(begun.elapsed() < LIMIT, "{what}");
-        std::thread::sleep(Duration::from_millis(50));
-    }
-}
-
 fn known_nodes(port: u16) -> usize {
     ask(port, &["CLUSTER", "NODES"]).map_or(0, |text| text.lines().count())
 }
@@ -30,7 +22,7 @@ fn known_nodes(port: u16) -> usize {
 fn nodes_without_seeds_wait_to_be_brought_together() {
     let mut cluster = Cluster::without_seeds(4, "forming", TUTORIAL);
     let [first, second, third, late] = cluster.ports[..] else { panic!("four nodes") };
-    until("they listen", || cluster.ports.iter().all(|port| known_nodes(*port) == 1));
+    until(LIMIT, "they listen", || cluster.ports.iter().all(|port| known_nodes(*port) == 1));
     let text = ask(first, &["CLUSTER", "INFO"]).unwrap();
     assert!(text.contains("cluster_known_nodes:1") && text.contains("cluster_state:fail"), "{text}");
     let empty = ["FUNCTION LIST", "DBSIZE"].map(|words| Connection::open(late).ask(words));
@@ -49,8 +41,8 @@ fn nodes_without_seeds_wait_to_be_brought_together() {
         .for_each(|(epoch, port)| confirm(port, &format!("CLUSTER SET-CONFIG-EPOCH {epoch}")));
     [second, third].iter().for_each(|port| confirm(*port, &format!("CLUSTER MEET 127.0.0.1 {first}")));
     let three = [first, second, third];
-    until("three nodes know each other", || three.iter().all(|port| known_nodes(*port) == 3));
-    until("they serve", || {
+    until(LIMIT, "three nodes know each other", || three.iter().all(|port| known_nodes(*port) == 3));
+    until(LIMIT, "they serve", || {
         three
             .iter()
             .all(|port| ask(*port, &["CLUSTER", "INFO"]).is_ok_and(|text| text.contains("cluster_state:ok")))
@@ -60,7 +52,7 @@ fn nodes_without_seeds_wait_to_be_brought_together() {
 
     // As `add-node` does it, from either side.
     confirm(first, &format!("CLUSTER MEET 127.0.0.1 {late}"));
-    until("a fourth has joined", || cluster.ports.iter().all(|port| known_nodes(*port) == 4));
+    until(LIMIT, "a fourth has joined", || cluster.ports.iter().all(|port| known_nodes(*port) == 4));
 
     // It needs no seeds to find the others again, all started anew.
     (0..4).for_each(|n| cluster.kill(n));
@@ -76,6 +68,6 @@ fn a_new_shard_is_first_led_at_home_also_with_a_long_election_timeout() {
     (0..3).for_each(|n| cluster.run(n));
     let leader =
         || cluster.ports.iter().position(|port| ask(*port, &["EXISTS", "a"]).is_ok_and(|said| said == ":0"));
-    until("it has a leader", || leader().is_some());
+    until(LIMIT, "it has a leader", || leader().is_some());
     assert_eq!(leader(), Some(0));
 }

@@ -4,13 +4,14 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
-use std::net::TcpStream;
 use std::ops::Range;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use slotcast_testkit::client::read_some;
+use slotcast_testkit::client::Client;
+use slotcast_testkit::poll::within;
+use slotcast_testkit::proxy::loopback;
 use slotcast_wire::args;
-use slotcast_wire::frame::{Frame, FrameDecoder};
+use slotcast_wire::frame::Frame;
 use slotcast_wire::slot::{SLOTS, slot_of};
 
 pub const MB: usize = 1 << 20;
@@ -27,16 +28,6 @@ const DEPTH: usize = 500;
 const PIPELINE_PART: usize = 64;
 /// The `maxmemory` that is assumed if none is known.
 const SMALLEST: usize = 4 * MB;
-
-/// Looks again and again, until it is as it should be; an error says how it is instead.
-#[track_caller]
-pub fn within(limit: Duration, mut look: impl FnMut() -> Result<(), String>) {
-    let begun = Instant::now();
-    while let Err(why) = look() {
-        assert!(begun.elapsed() < limit, "after {limit:?}: {why}");
-        std::thread::sleep(Duration::from_millis(20));
-    }
-}
 
 /// The same, for as long as anything may take.
 #[track_caller]
@@ -66,7 +57,7 @@ pub struct Cache {
     pub maxmemory: usize,
     /// Who is believed to serve each slot.
     owners: Vec<u16>,
-    streams: BTreeMap<u16, TcpStream>,
+    streams: BTreeMap<u16, Client>,
 }
 
 impl Cache {
@@ -211,27 +202,11 @@ impl Cache {
     }
 
     fn exchange(&mut self, port: u16, requests: &[u8], count: usize) -> io::Result<Vec<Frame>> {
-        let mut stream = match self.streams.remove(&port) {
-            Some(stream) => stream,
-            None => TcpStream::connect(("127.0.0.1", port))?,
-        };
-        stream.set_nodelay(true)?;
-        stream.set_read_timeout(Some(LIMIT))?;
-        stream.write_all(requests)?;
-        let (mut decoder, mut replies) = (FrameDecoder::default(), Vec::new());
-        let (mut received, mut taken, mut chunk) = (Vec::new(), 0, [0; 16 << 10]);
-        while replies.len() < count {
-            let (used, reply) = decoder.decode(&received[taken..]).map_err(io::Error::other)?;
-            taken += used;
-            match reply {
-                Some(reply) => replies.push(reply),
-                None => match read_some(&mut stream, &mut chunk)? {
-                    0 => return Err(io::ErrorKind::UnexpectedEof.into()),
-                    read => received.extend_from_slice(&chunk[..read]),
-                },
-            }
-        }
-        self.streams.insert(port, stream);
+        let mut client =
+            self.streams.remove(&port).map_or_else(|| Client::open(loopback(port), LIMIT), Ok)?;
+        client.stream.write_all(requests)?;
+        let replies = (0..count).map(|_| client.frame()).collect::<io::Result<_>>()?;
+        self.streams.insert(port, client);
         Ok(replies)
     }
 }

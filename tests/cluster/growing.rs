@@ -1,7 +1,8 @@
 //! Nodes come and go, and the cluster arranges itself.
 
 use std::process::Command;
-use std::time::{Duration, Instant};
+
+use slotcast_testkit::poll;
 
 use crate::migrations::id;
 use crate::nodes::{Cluster, LIMIT, ask, is_arranged};
@@ -9,12 +10,9 @@ use crate::writer::Writer;
 
 /// Waits until a node says so.
 fn until(cluster: &Cluster, n: usize, what: &str, holds: impl Fn(u16) -> bool) {
-    let (begun, port) = (Instant::now(), cluster.ports[n]);
-    while !holds(port) {
-        let shown = [["CLUSTER", "ARRANGE"], ["CLUSTER", "NODES"]].map(|words| ask(port, &words));
-        assert!(begun.elapsed() < LIMIT, "{what}: {shown:?}");
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    let port = cluster.ports[n];
+    let shown = || [["CLUSTER", "ARRANGE"], ["CLUSTER", "NODES"]].map(|words| ask(port, &words));
+    poll::within(LIMIT, || holds(port).then_some(()).ok_or_else(|| format!("{what}: {:?}", shown())));
 }
 
 /// The slots of a node, as another one says.

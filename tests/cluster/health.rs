@@ -2,8 +2,9 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
+use slotcast_testkit::poll;
 use slotcast_testkit::ports::ports;
 
 use crate::nodes::{Cluster, Connection, LIMIT, ask};
@@ -23,15 +24,7 @@ fn health(port: u16) -> Vec<String> {
 /// Asks until the answer is as wanted.
 #[track_caller]
 fn until(port: u16, wanted: impl Fn(&[String]) -> bool) -> Vec<String> {
-    let begun = Instant::now();
-    loop {
-        let said = health(port);
-        if wanted(&said) {
-            return said;
-        }
-        assert!(begun.elapsed() < LIMIT, "{said:#?}");
-        std::thread::sleep(Duration::from_millis(50));
-    }
+    poll::value(LIMIT, || health(port), |said| wanted(said))
 }
 
 #[test]

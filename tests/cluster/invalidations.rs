@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
-use std::net::TcpStream;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use slotcast_testkit::client::read_some;
-use slotcast_wire::frame::{Frame, FrameDecoder};
+use slotcast_testkit::client::Client;
+use slotcast_testkit::proxy::loopback;
+use slotcast_wire::frame::Frame;
 use slotcast_wire::invalidation::{Push, Reason, read_push, read_stamp};
 use slotcast_wire::position::Position;
 use slotcast_wire::slot::slot_of;
@@ -17,17 +17,11 @@ use crate::nodes::{Cluster, LIMIT, NODES, ask};
 use crate::writer::MOVED;
 
 /// A RESP3 connection.
-struct Stream {
-    socket: TcpStream,
-    decoder: FrameDecoder,
-    received: Vec<u8>,
-}
+struct Stream(Client);
 
 impl Stream {
     fn open(port: u16) -> Stream {
-        let socket = TcpStream::connect(("127.0.0.1", port)).unwrap();
-        socket.set_read_timeout(Some(LIMIT)).unwrap();
-        let mut stream = Stream { socket, decoder: FrameDecoder::default(), received: Vec::new() };
+        let mut stream = Stream(Client::open(loopback(port), LIMIT).unwrap());
         stream.ask("HELLO 3");
         stream
     }
@@ -63,7 +57,7 @@ impl Stream {
     }
 
     fn ask(&mut self, request: &str) -> Frame {
-        self.socket.write_all(format!("{request}\r\n").as_bytes()).unwrap();
+        self.0.stream.write_all(format!("{request}\r\n").as_bytes()).unwrap();
         loop {
             match self.next() {
                 Frame::Push(_) => {}
@@ -73,17 +67,7 @@ impl Stream {
     }
 
     fn next(&mut self) -> Frame {
-        loop {
-            let (taken, frame) = self.decoder.decode(&self.received).unwrap();
-            self.received.drain(..taken);
-            if let Some(frame) = frame {
-                return frame;
-            }
-            let mut bytes = [0; 4096];
-            let count = read_some(&mut self.socket, &mut bytes).unwrap();
-            assert!(count > 0, "the connection is closed");
-            self.received.extend_from_slice(&bytes[..count]);
-        }
+        self.0.frame().unwrap()
     }
 
     fn push(&mut self) -> Push {
@@ -440,7 +424,7 @@ fn any_node_lists_the_caches_of_all_nodes() {
     assert_eq!(field(position, "position"), &text(&at.to_string()));
     assert_eq!(field(position, "node"), &text(&format!("127.0.0.1:{port}")));
     assert!(matches!(field(shop, "lag"), Frame::Integer(5..)), "{shop}");
-    let address = subscriber.socket.local_addr().unwrap().to_string();
+    let address = subscriber.0.stream.local_addr().unwrap().to_string();
     assert_eq!(field(&list(shop, "connections")[0], "address"), &text(&address));
     assert_eq!((list(web, "connections").len(), field(web, "lag")), (2, &Frame::Integer(0)));
     assert_eq!(list(&listing, "unanswered"), []);

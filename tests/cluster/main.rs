@@ -26,7 +26,6 @@ mod migrations;
 mod moment_cases;
 mod near_cache;
 mod networks;
-mod nodes;
 mod notifications;
 mod operator_cases;
 mod operators;
@@ -57,3 +56,5 @@ mod upgrade;
 mod users;
 mod write_behind;
 mod writer;
+
+use slotcast_testkit::cluster as nodes;

@@ -2,9 +2,10 @@
 //!
 //! All keys have the tag `{a}`, which the node at `port` serves. The expected replies are those of Redis 7.4.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use slotcast_testkit::client::{Client, LIMIT, connect};
+use slotcast_testkit::poll;
 use slotcast_wire::args::OwnedArgs;
 use slotcast_wire::frame::Frame;
 
@@ -82,11 +83,8 @@ pub fn calls(client: &mut Client, command: &str) -> [u64; 3] {
 }
 
 fn until(client: &mut Client, name: &str, value: &str) {
-    let since = Instant::now();
-    while field(client, name) != value {
-        assert!(since.elapsed() < LIMIT, "{name} is not {value}");
-        std::thread::sleep(Duration::from_millis(2));
-    }
+    let look = || (field(client, name) == value).then_some(()).ok_or(format!("{name} is not {value}"));
+    poll::every(Duration::from_millis(2), LIMIT, look);
 }
 
 /// A connection for each request, blocked in this order.

@@ -1,6 +1,6 @@
 //! Nodes with a `replica-port`, where clients that read from replicas find them once more.
 
-use std::time::Instant;
+use slotcast_testkit::poll::until;
 
 use crate::nodes::{Cluster, Connection, LIMIT, NODES, ask};
 
@@ -17,19 +17,10 @@ fn start(name: &str) -> Cluster {
         vec!["--replica-port".into(), replica_port(port).to_string()]
     });
     cluster.write(0..KEYS);
-    eventually("all nodes know all replica ports", || {
+    until(LIMIT, "all nodes know all replica ports", || {
         cluster.ports.iter().all(|port| is_listed(&cluster, *port))
     });
     cluster
-}
-
-#[track_caller]
-fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
-    let begun = Instant::now();
-    while !holds() {
-        assert!(begun.elapsed() < LIMIT, "{what}");
-        std::thread::sleep(std::time::Duration::from_millis(20));
-    }
 }
 
 /// CLUSTER SLOTS, a line of the reply's frames each.
@@ -63,7 +54,7 @@ fn read(client: &mut Connection, key: usize) -> Result<String, String> {
 fn reader(port: u16) -> Connection {
     let mut client = Connection::open(replica_port(port));
     assert_eq!(client.ask("READONLY"), "+OK");
-    eventually("all copies are read", || (0..KEYS).all(|key| read(&mut client, key).is_ok()));
+    until(LIMIT, "all copies are read", || (0..KEYS).all(|key| read(&mut client, key).is_ok()));
     client
 }
 
@@ -104,7 +95,7 @@ fn a_replica_goes_on_through_the_death_of_a_master_and_is_the_same_when_it_comes
 
     cluster.kill(leader);
     // Their copies are new enough all the time.
-    eventually("the dead node is no replica", || {
+    until(LIMIT, "the dead node is no replica", || {
         for reader in &mut readers {
             assert_eq!(read(reader, 0), Ok("value 0".into()));
         }
@@ -112,12 +103,14 @@ fn a_replica_goes_on_through_the_death_of_a_master_and_is_the_same_when_it_comes
     });
     cluster.ask(&["SET", "key:0", "newer"]);
     for reader in &mut readers {
-        eventually("the replica has the new master's write", || read(reader, 0) == Ok("newer".into()));
+        until(LIMIT, "the replica has the new master's write", || read(reader, 0) == Ok("newer".into()));
     }
 
     cluster.run(leader);
     cluster.serves();
-    eventually("it is a master and a replica again", || ports.iter().all(|port| is_listed(&cluster, *port)));
+    until(LIMIT, "it is a master and a replica again", || {
+        ports.iter().all(|port| is_listed(&cluster, *port))
+    });
     assert_eq!(my_id(ports[leader]), id);
 }
 
@@ -133,5 +126,5 @@ fn replicas_are_named_when_the_last_node_is_upgraded() {
         cluster.run_with(n, &["--replica-port", &replica_port(*port).to_string()]);
         cluster.serves();
     }
-    eventually("all are listed", || ports.iter().all(|port| is_listed(&cluster, *port)));
+    until(LIMIT, "all are listed", || ports.iter().all(|port| is_listed(&cluster, *port)));
 }

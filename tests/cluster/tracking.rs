@@ -1,29 +1,23 @@
 //! What a cache may rely on that was filled from a leader or from a copy: each node tells the clients it serves, and
 //! one that no longer hears of changes tells them so.
 
-use std::io::Write;
-use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
-use slotcast_testkit::client::read_some;
-use slotcast_wire::frame::{Frame, FrameDecoder};
+use slotcast_testkit::client::Client;
+use slotcast_testkit::proxy::loopback;
+use slotcast_wire::frame::Frame;
 
 use crate::nodes::{Cluster, LIMIT, NODES, ask};
 
 /// A connection that tracks, and what it was told: keys, or everything (`None`).
 struct Tracking {
-    stream: TcpStream,
-    decoder: FrameDecoder,
-    unread: Vec<u8>,
+    client: Client,
     told: Vec<Option<String>>,
 }
 
 impl Tracking {
     fn open(port: u16, mode: &str) -> Tracking {
-        let stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
-        stream.set_read_timeout(Some(LIMIT)).unwrap();
-        let mut tracking =
-            Tracking { stream, decoder: FrameDecoder::default(), unread: vec![], told: vec![] };
+        let mut tracking = Tracking { client: Client::open(loopback(port), LIMIT).unwrap(), told: vec![] };
         tracking.ask("HELLO 3");
         assert_eq!(tracking.ask("READONLY"), "OK");
         assert_eq!(tracking.ask(&format!("CLIENT TRACKING on{mode}")), "OK");
@@ -32,7 +26,7 @@ impl Tracking {
 
     /// A request's reply.
     fn ask(&mut self, request: &str) -> String {
-        self.stream.write_all(format!("{request}\r\n").as_bytes()).unwrap();
+        self.client.send(format!("{request}\r\n").as_bytes());
         loop {
             if let Some(reply) = self.frame() {
                 return reply.to_string();
@@ -42,22 +36,12 @@ impl Tracking {
 
     /// The next frame; `None`: it was a push.
     fn frame(&mut self) -> Option<Frame> {
-        let mut chunk = [0; 4096];
-        loop {
-            let (used, frame) = self.decoder.decode(&self.unread).unwrap();
-            self.unread.drain(..used);
-            match frame {
-                Some(Frame::Push(push)) => {
-                    self.note(&push);
-                    return None;
-                }
-                Some(reply) => return Some(reply),
-                None => {
-                    let count = read_some(&mut self.stream, &mut chunk).unwrap();
-                    assert!(count > 0, "the connection is closed");
-                    self.unread.extend_from_slice(&chunk[..count]);
-                }
+        match self.client.frame().unwrap() {
+            Frame::Push(push) => {
+                self.note(&push);
+                None
             }
+            reply => Some(reply),
         }
     }
 
@@ -154,7 +138,7 @@ fn reads_between_writes_are_answered_before_the_invalidation_that_overtakes_them
             for n in 0..REQUESTS {
                 // The three travel through the log as one, the read among them.
                 let requests = format!("SET {{t}}own {n}\r\nGET {{t}}k\r\nSET {{t}}own x\r\n");
-                cache.stream.write_all(requests.as_bytes()).unwrap();
+                cache.client.send(requests.as_bytes());
                 let mut replies = 0;
                 while replies < 3 {
                     match cache.frame() {
@@ -193,7 +177,7 @@ fn who_waits_is_told_meanwhile_and_waits_no_longer_for_it() {
     };
     for (for_ever, (limited, answer)) in [(wait(0).0, wait(300)), (read(0).0, read(300))] {
         let mut cache = open();
-        cache.stream.write_all(for_ever.as_bytes()).unwrap();
+        cache.client.send(for_ever.as_bytes());
         for _ in 0..5 {
             let told = cache.told.len();
             change();
@@ -203,7 +187,7 @@ fn who_waits_is_told_meanwhile_and_waits_no_longer_for_it() {
         }
         let mut cache = open();
         let begun = Instant::now();
-        cache.stream.write_all(limited.as_bytes()).unwrap();
+        cache.client.send(limited.as_bytes());
         let reply = loop {
             change();
             if let Some(reply) = cache.frame() {

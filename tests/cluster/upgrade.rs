@@ -49,15 +49,6 @@ fn load(ports: Vec<u16>, over: Arc<AtomicBool>) -> JoinHandle<usize> {
     })
 }
 
-#[track_caller]
-fn eventually(cluster: &Cluster, what: &str, holds: impl Fn() -> bool) {
-    let begun = Instant::now();
-    while !holds() {
-        assert!(begun.elapsed() < LIMIT, "{what}\n{}", cluster.log(0));
-        std::thread::sleep(std::time::Duration::from_millis(20));
-    }
-}
-
 /// Every node's copies have the last writes of a load of `writes`.
 fn have_all(cluster: &Cluster, writes: usize) -> bool {
     cluster.ports.iter().all(|port| {
@@ -98,7 +89,7 @@ fn a_full_cache_goes_on_evicting_through_an_upgrade_from_version_4() {
         }
     }
     let newest = format!("cluster_version:{NEWEST}");
-    eventually(&cluster, &newest, || ask(cluster.ports[0], &["CLUSTER", "INFO"]).unwrap().contains(&newest));
+    cluster.eventually(&newest, || ask(cluster.ports[0], &["CLUSTER", "INFO"]).unwrap().contains(&newest));
     assert!((0..NODES).all(|n| !cluster.log(n).contains("a newer version")));
     assert_eq!(cluster.ask(&["EXISTS", "0:0"]), ":0");
 }
@@ -119,10 +110,10 @@ fn upgrade_under_load(from: u16, new: &[&str], refusal: &str) {
         cluster.run(n);
         cluster.serves();
     }
-    eventually(&cluster, "what is new works", || !reply(&cluster.ports, new).starts_with('-'));
+    cluster.eventually("what is new works", || !reply(&cluster.ports, new).starts_with('-'));
     over.store(true, Ordering::Relaxed);
     let writes = writing.join().unwrap();
-    eventually(&cluster, "all copies are equal", || have_all(&cluster, writes));
+    cluster.eventually("all copies are equal", || have_all(&cluster, writes));
     cluster.has_equal_copies();
     assert_eq!(reply(&cluster.ports, &["STRLEN", "long"]), format!(":{}", long.len()));
 }
@@ -137,7 +128,7 @@ fn an_old_version_stops_at_what_it_does_not_know_and_a_new_one_goes_on_from_ther
         copies.ask("READONLY");
         copies.ask("EXISTS members") == ":1"
     };
-    eventually(&cluster, "node 2 has a copy of the set", copied);
+    cluster.eventually("node 2 has a copy of the set", copied);
     assert_eq!(ask(cluster.ports[2], &["SAVE"]).unwrap(), "+OK");
     assert!(reply(&cluster.ports, &NEW).starts_with(':'));
     cluster.stop(2);
@@ -145,9 +136,9 @@ fn an_old_version_stops_at_what_it_does_not_know_and_a_new_one_goes_on_from_ther
     cluster.run(2);
     let port = cluster.ports[2];
     let waits = || ask(port, &["CLUSTER", "INFO"]).is_ok_and(|text| text.contains("cluster_waits_for"));
-    eventually(&cluster, "it says what it waits for", waits);
+    cluster.eventually("it says what it waits for", waits);
     let unknown = ["an unknown form of entries, which a newer", "a snapshot", "start a newer slotcast"];
-    eventually(&cluster, "it names all of it", || unknown.iter().all(|what| cluster.log(2).contains(what)));
+    cluster.eventually("it names all of it", || unknown.iter().all(|what| cluster.log(2).contains(what)));
     assert_eq!(reply(&cluster.ports, &["GETBIT", "bits", "1"]), ":1");
     cluster.write(20..40);
 
@@ -155,7 +146,7 @@ fn an_old_version_stops_at_what_it_does_not_know_and_a_new_one_goes_on_from_ther
     cluster.version = None;
     cluster.run(2);
     let waits = || ask(port, &["CLUSTER", "INFO"]).is_ok_and(|text| !text.contains("cluster_waits_for"));
-    eventually(&cluster, "it waits for nothing", waits);
+    cluster.eventually("it waits for nothing", waits);
     assert!(!cluster.log(2).contains("is replaced"), "its copies stay: {}", cluster.log(2));
     cluster.kill(0);
     assert_eq!(cluster.ask(&["GETBIT", "bits", "1"]), ":1");
@@ -176,8 +167,8 @@ fn scripts_keep_to_the_rules_of_version_2_until_the_last_node_is_upgraded() {
         cluster.run(n);
         cluster.serves();
     }
-    eventually(&cluster, "a script may call BLPOP", || reply(&cluster.ports, &pop) == ":2");
-    eventually(&cluster, "a limited user may run scripts", || limited(&cluster) == ":1");
+    cluster.eventually("a script may call BLPOP", || reply(&cluster.ports, &pop) == ":2");
+    cluster.eventually("a limited user may run scripts", || limited(&cluster) == ":1");
     assert_eq!(cluster.ask(&["LLEN", "list"]), ":1");
     cluster.has_equal_copies();
 }
@@ -207,7 +198,7 @@ fn a_queue_of_scripts_loses_no_job_while_they_go_from_the_log_to_the_leader() {
             cluster.serves();
         }
         let walks = ["EVAL", "return #redis.call('keys', 'none')", "1", "{q}"];
-        eventually(&cluster, "scripts run once", || reply(&cluster.ports, &walks) == ":0");
+        cluster.eventually("scripts run once", || reply(&cluster.ports, &walks) == ":0");
         is_upgraded.store(true, Ordering::Relaxed);
         producer.join().unwrap()
     });

@@ -4,20 +4,17 @@ use std::time::Instant;
 
 use slotcast_near_cache::cache::NearCache;
 use slotcast_near_cache::options::{Login, Options};
+use slotcast_testkit::poll;
 
 use crate::nodes::{Cluster, Connection, LIMIT, NODES, ask};
 
 /// Waits until a node answers a request of a user so.
 fn until(port: u16, login: &str, request: &str, expected: &str) {
-    let begun = Instant::now();
-    loop {
+    let answers = || {
         let mut connection = Connection::open(port);
-        let answers = [connection.ask(login), connection.ask(request)];
-        if answers[1].contains(expected) {
-            return;
-        }
-        assert!(begun.elapsed() < LIMIT, "{port} {login} {request}: {answers:?}");
-    }
+        [login, request].map(|line| (line, connection.ask(line)))
+    };
+    poll::value(LIMIT, answers, |[_, (_, answer)]| answer.contains(expected));
 }
 
 /// Sends lines of bob's to whoever serves them; the first line of each reply.

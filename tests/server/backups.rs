@@ -1,12 +1,11 @@
 //! Backups come back whole: values beyond `proto-max-bulk-len`, lost replies, full caches, damaged folders and other servers.
 
 use std::fs;
-use std::io::{Read, Write};
-use std::net::{Shutdown, TcpListener, TcpStream};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 
 use slotcast_testkit::client::Client;
+use slotcast_testkit::proxy::{ANY_PORT, Link, listen, loopback};
 use slotcast_wire::args::OwnedArgs;
 use slotcast_wire::frame::Frame;
 
@@ -136,25 +135,15 @@ fn large_values_migrate() {
 
 /// A port that leads there. Where `cuts` says so of some replies, they are lost with their connection.
 fn lossy(port: u16, cuts: impl Fn(&str) -> bool + Send + Sync + 'static) -> String {
-    let (listener, cuts) = (TcpListener::bind("127.0.0.1:0").unwrap(), Arc::new(cuts));
-    let address = listener.local_addr().unwrap().to_string();
-    std::thread::spawn(move || {
-        for mut near in listener.incoming().flatten() {
-            let Ok(mut far) = TcpStream::connect(("127.0.0.1", port)) else { return };
-            let (mut from, mut to, cuts) =
-                (near.try_clone().unwrap(), far.try_clone().unwrap(), cuts.clone());
-            std::thread::spawn(move || (std::io::copy(&mut from, &mut to), to.shutdown(Shutdown::Both)));
-            std::thread::spawn(move || {
-                let mut chunk = [0; 64 << 10];
-                while let Ok(count @ 1..) = far.read(&mut chunk)
-                    && !cuts(&String::from_utf8_lossy(&chunk[..count]))
-                    && near.write_all(&chunk[..count]).is_ok()
-                {}
-                near.shutdown(Shutdown::Both)
-            });
+    let cuts = Arc::new(cuts);
+    let address = listen(ANY_PORT, move |client| {
+        let cuts = cuts.clone();
+        async move {
+            let mut link = Link::open(client, loopback(port)).await?;
+            link.carry_until(|_| false, |replies| cuts(&String::from_utf8_lossy(replies))).await.map(drop)
         }
     });
-    address
+    address.unwrap().to_string()
 }
 
 /// Whether replies end as those of a batch's EXEC do.

@@ -134,7 +134,7 @@ fn maxmemory_may_be_a_share_of_the_machine() {
     let mut command = Command::new(binary());
     command.args(["--port", &port.to_string(), "--dir", env!("CARGO_TARGET_TMPDIR"), "--save", ""]);
     command.args(["--maxmemory", "101%"]).stdout(Stdio::null()).stderr(Stdio::null());
-    let mut refused = Node { child: command.spawn().unwrap(), port };
+    let mut refused = Node { child: command.spawn().unwrap().into(), port };
     until("a node that is given 101% ends", || refused.child.try_wait().unwrap().is_some());
     assert!(!refused.child.wait().unwrap().success());
 }

@@ -36,7 +36,6 @@ mod migrating;
 #[path = "../cluster/moment_cases.rs"]
 mod moment_cases;
 mod moments;
-mod node;
 mod notifications;
 #[path = "../cluster/operator_cases.rs"]
 mod operator_cases;
@@ -62,3 +61,5 @@ mod tracking;
 mod transactions;
 mod unix_socket;
 mod users;
+
+use slotcast_testkit::node;

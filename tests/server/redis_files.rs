@@ -242,7 +242,7 @@ fn a_cluster_node_names_the_command_that_brings_a_dump_in() {
     let mut command = Command::new(binary());
     command.args(["--cluster-enabled", "yes", "--port", &port, "--cluster-seeds", &seed, "--dir", &dir]);
     let child = command.stdout(fs::File::create(&log).unwrap()).spawn().unwrap();
-    let node = Node { child, port: port.parse().unwrap() };
+    let node = Node { child: child.into(), port: port.parse().unwrap() };
     until("it serves", || run(&["status", &seed]).0 == Some(0));
     let said = fs::read_to_string(&log).unwrap();
     let line = said.lines().find_map(|line| line.split_once("with: slotcast ")).expect(&said).1;
@@ -260,7 +260,7 @@ fn a_log_of_the_other_mode_is_named_with_commands_that_bring_its_keys_in() {
     let mut command = Command::new(binary());
     command.args(["--cluster-enabled", "yes", "--port", &port, "--cluster-seeds", &seed, "--dir", &dir]);
     let child = command.stdout(fs::File::create(&log).unwrap()).spawn().unwrap();
-    let member = Node { child, port: port.parse().unwrap() };
+    let member = Node { child: child.into(), port: port.parse().unwrap() };
     until("it serves", || run(&["status", &seed]).0 == Some(0));
     let said = fs::read_to_string(&log).unwrap();
     assert!(said.contains("slotcast-aof is not loaded: it is a single node's log"), "{said}");
@@ -295,7 +295,7 @@ fn a_cluster_node_offers_only_the_last_state_of_a_single_node() {
         let mut command = Command::new(binary());
         command.args(["--cluster-enabled", "yes", "--port", &port, "--cluster-seeds", &seed, "--dir", &dir]);
         let child = command.stdout(fs::File::create(&log).unwrap()).spawn().unwrap();
-        let _member = Node { child, port: port.parse().unwrap() };
+        let _member = Node { child: child.into(), port: port.parse().unwrap() };
         until("it serves", || run(&["status", &seed]).0 == Some(0));
         let said = fs::read_to_string(&log).unwrap();
         let offers = Vec::from_iter(said.lines().filter(|line| line.contains("slotcast --load")));

@@ -6,14 +6,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::net::TcpStream;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::Instant;
 
 use slotcast_testkit::client::{Client, LIMIT, connect};
 use slotcast_testkit::ports::next_port;
+use slotcast_testkit::server::Server;
 use slotcast_wire::frame::Frame;
 
-use crate::node::Node;
+use crate::node::{Node, until};
 
 /// From here on slotcast differs on purpose.
 const OURS: &str = "# Otherwise than in Redis:";
@@ -182,7 +183,7 @@ fn assert_same(is: &str, should: &str, whose: &str) {
 
 /// A redis-server, killed when dropped.
 pub struct Redis {
-    child: Child,
+    _server: Server,
     pub port: u16,
 }
 
@@ -195,20 +196,9 @@ impl Redis {
             .stdout(Stdio::null())
             .spawn()
             .ok()?;
-        let redis = Redis { child, port };
-        let since = Instant::now();
-        while TcpStream::connect(("127.0.0.1", port)).is_err() {
-            assert!(since.elapsed() < LIMIT, "redis-server does not listen");
-            std::thread::sleep(std::time::Duration::from_millis(5));
-        }
+        let redis = Redis { _server: child.into(), port };
+        until("redis-server listens", || TcpStream::connect(("127.0.0.1", port)).is_ok());
         Some(redis)
-    }
-}
-
-impl Drop for Redis {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }
 

@@ -7,10 +7,9 @@ use std::time::{Duration, Instant};
 
 use rustls::{ClientConfig, ClientConnection, StreamOwned};
 use slotcast_testkit::authority::{Authority, Identity, directory};
-use slotcast_testkit::client::LIMIT;
+use slotcast_testkit::client::{Client, LIMIT};
 use slotcast_testkit::ports::next_port;
 use slotcast_wire::args::OwnedArgs;
-use slotcast_wire::frame::FrameDecoder;
 
 use crate::node::Node;
 
@@ -46,19 +45,7 @@ fn ask(stream: &mut Stream, line: &str) -> Result<String, String> {
 }
 
 fn reply(stream: &mut Stream) -> Result<String, String> {
-    let (mut decoder, mut received, mut chunk) = (FrameDecoder::default(), Vec::new(), vec![0; 64 << 10]);
-    loop {
-        match stream.read(&mut chunk) {
-            Ok(0) => return Err("closed".into()),
-            Ok(count) => received.extend_from_slice(&chunk[..count]),
-            Err(error) => return Err(error.to_string()),
-        }
-        let (used, frame) = decoder.decode(&received).expect("well-formed frames");
-        received.drain(..used);
-        if let Some(frame) = frame {
-            return Ok(frame.to_string());
-        }
-    }
+    Client::over(stream).frame().map(|frame| frame.to_string()).map_err(|error| error.to_string())
 }
 
 #[test]

@@ -53,7 +53,7 @@ fn with_port_0_there_is_no_other_way_in_and_no_other_node_takes_the_socket() {
         command.args(["--port", "0", "--save", "", "--dir", &folder.path(""), "--unixsocket", name]);
         command
     };
-    let node = Node { child: command("s").stdout(Stdio::null()).spawn().expect("it starts"), port: 0 };
+    let node = Node { child: command("s").stdout(Stdio::null()).spawn().expect("it starts").into(), port: 0 };
     until("it listens", || ask(&folder.path("s"), "PING").is_ok());
     let tcp = std::fs::read_to_string("/proc/net/tcp").expect("the machine's sockets");
     for file in std::fs::read_dir(format!("/proc/{}/fd", node.child.id())).expect("its files").flatten() {
@@ -75,7 +75,7 @@ fn with_an_empty_bind_the_log_says_that_an_import_needs_a_port() {
     folder.write("other.rdb", "REDIS0009");
     let mut command = Command::new(binary());
     command.args(["--bind", "", "--dir", &folder.path(""), "--unixsocket", "s", "--logfile", "log"]);
-    let _node = Node { child: command.spawn().expect("it starts"), port: 0 };
+    let _node = Node { child: command.spawn().expect("it starts").into(), port: 0 };
     until("it listens", || ask(&folder.path("s"), "PING").is_ok());
     assert!(
         folder.read("log").contains("other.rdb --to HOST:PORT (this node needs"),

@@ -1,12 +1,13 @@
 //! A connection on which a node tells something: tracking's pushes, or pub/sub's messages. For the caches that slotcast's are
 //! compared with.
 
-use std::io::{Error, ErrorKind, Result};
+use std::io::{Error, Result};
 use std::time::Duration;
 
+use slotcast_testkit::client::Client;
 use slotcast_wire::args::encode;
-use slotcast_wire::frame::{Frame, FrameDecoder};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use slotcast_wire::frame::Frame;
+use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
@@ -16,11 +17,7 @@ const ANSWER: Duration = Duration::from_millis(500);
 const RECONNECT: Duration = Duration::from_millis(100);
 
 /// See the module's documentation.
-pub struct Channel {
-    stream: TcpStream,
-    decoder: FrameDecoder,
-    unread: Vec<u8>,
-}
+pub struct Channel(Client<TcpStream>);
 
 /// What comes of listening.
 pub enum Heard {
@@ -37,7 +34,7 @@ impl Channel {
     pub async fn open(address: &str) -> Result<Channel> {
         let stream = timeout(ANSWER, TcpStream::connect(address)).await??;
         stream.set_nodelay(true)?;
-        let mut channel = Channel { stream, decoder: FrameDecoder::default(), unread: Vec::new() };
+        let mut channel = Channel(Client::over(stream));
         channel.ask(&["HELLO", "3"]).await?;
         Ok(channel)
     }
@@ -47,9 +44,9 @@ impl Channel {
         let mut request = Vec::new();
         encode(words.iter(), &mut request);
         let asked = async {
-            self.stream.write_all(&request).await?;
+            self.0.stream.write_all(&request).await?;
             loop {
-                match self.frame().await? {
+                match self.0.receive().await? {
                     Frame::Push(push) if !is_confirmation(&push) => {}
                     reply => return Ok::<_, Error>(reply),
                 }
@@ -58,19 +55,6 @@ impl Channel {
         let reply = timeout(ANSWER, asked).await??;
         reply.as_error().map_or(Ok(()), |error| Err(Error::other(error.into_owned())))?;
         Ok(reply)
-    }
-
-    async fn frame(&mut self) -> Result<Frame> {
-        loop {
-            let (taken, frame) = self.decoder.decode(&self.unread).map_err(Error::other)?;
-            self.unread.drain(..taken);
-            if let Some(frame) = frame {
-                return Ok(frame);
-            }
-            if self.stream.read_buf(&mut self.unread).await? == 0 {
-                return Err(ErrorKind::UnexpectedEof.into());
-            }
-        }
     }
 }
 
@@ -86,7 +70,7 @@ pub async fn listen(nodes: &[String], request: &[&str], mut heard: impl AsyncFnM
             && channel.ask(request).await.is_ok()
         {
             heard(Heard::Begun).await;
-            while let Ok(frame) = channel.frame().await {
+            while let Ok(frame) = channel.0.receive().await {
                 if let Frame::Push(push) = frame {
                     heard(Heard::Push(push)).await;
                 }

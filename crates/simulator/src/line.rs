@@ -3,10 +3,11 @@
 //! A client says first what a connection is for: near caches ask for stamps where they read and write data (CLIENT STAMP). All
 //! others are streams: of invalidations, of tracking's pushes, of pub/sub's messages.
 
-use std::pin::pin;
+use std::net::SocketAddr;
+use std::time::Duration;
 
-use tokio::io::copy_bidirectional;
-use tokio::net::{TcpListener, TcpStream};
+use slotcast_testkit::proxy::{ANY_PORT, forward, listen, switched};
+use tokio::net::TcpStream;
 use tokio::sync::watch;
 
 /// What a data connection's first bytes have in them.
@@ -15,16 +16,7 @@ const DATA: &[u8] = b"STAMP";
 const FIRST_BYTES: usize = 256;
 
 /// What becomes of what is sent.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Way {
-    /// It arrives.
-    #[default]
-    Open,
-    /// Connections are closed, and so are new ones at once.
-    Closed,
-    /// It waits, and nobody is told: so it is when packets are lost.
-    Silent,
-}
+pub type Way = slotcast_testkit::proxy::Line;
 
 /// Both kinds of connections.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -44,13 +36,14 @@ pub struct Line {
 
 impl Line {
     /// To all nodes, open.
-    pub async fn new(nodes: &[String]) -> std::io::Result<Line> {
+    pub fn new(nodes: &[String]) -> std::io::Result<Line> {
         let (cut, is_cut) = watch::channel(Cut::default());
         let mut addresses = Vec::new();
         for node in nodes {
-            let listener = TcpListener::bind("127.0.0.1:0").await?;
-            addresses.push((node.clone(), listener.local_addr()?.to_string()));
-            tokio::spawn(accept(listener, node.clone(), is_cut.clone()));
+            let target = node.parse().map_err(std::io::Error::other)?;
+            let is_cut = is_cut.clone();
+            let address = listen(ANY_PORT, move |client| carry(client, target, is_cut.clone()))?;
+            addresses.push((node.clone(), address.to_string()));
         }
         Ok(Line { addresses, cut })
     }
@@ -75,40 +68,18 @@ impl Line {
     }
 }
 
-async fn accept(listener: TcpListener, node: String, cut: watch::Receiver<Cut>) {
-    while let Ok((client, _)) = listener.accept().await {
-        let (node, cut) = (node.clone(), cut.clone());
-        // A connection's end is its client's affair.
-        tokio::spawn(async move { carry(client, &node, cut).await });
-    }
-}
-
-async fn carry(mut client: TcpStream, node: &str, mut cut: watch::Receiver<Cut>) -> std::io::Result<()> {
+async fn carry(client: TcpStream, node: SocketAddr, cut: watch::Receiver<Cut>) -> std::io::Result<()> {
     let mut first = [0; FIRST_BYTES];
     let length = client.peek(&mut first).await?;
     let is_data = first[..length].windows(DATA.len()).any(|bytes| bytes == DATA);
-    let mut server = TcpStream::connect(node).await?;
-    client.set_nodelay(true)?;
-    server.set_nodelay(true)?;
-    let mut carrying = pin!(copy_bidirectional(&mut client, &mut server));
-    loop {
-        let now = *cut.borrow_and_update();
-        match if is_data { now.data } else { now.stream } {
-            Way::Open => tokio::select! {
-                ended = &mut carrying => return ended.map(drop),
-                changed = cut.changed() => changed.map_err(std::io::Error::other)?,
-            },
-            Way::Silent => cut.changed().await.map_err(std::io::Error::other)?,
-            Way::Closed => return Ok(()),
-        }
-    }
+    switched(cut, |now| if is_data { now.data } else { now.stream }, forward(client, node, Duration::ZERO))
+        .await
 }
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::net::TcpListener;
     use tokio::time::timeout;
 
     use super::*;
@@ -137,7 +108,7 @@ mod tests {
 
     #[tokio::test]
     async fn streams_are_cut_and_data_goes_on() {
-        let line = Line::new(&[echo().await]).await.unwrap();
+        let line = Line::new(&[echo().await]).unwrap();
         let reached = &line.addresses[0].1;
         let mut data = TcpStream::connect(reached).await.unwrap();
         let mut stream = TcpStream::connect(reached).await.unwrap();
@@ -152,7 +123,7 @@ mod tests {
         stream.read_exact(&mut late).await.unwrap();
         assert_eq!(&late, b"lost?", "it was on its way");
 
-        line.cut(Cut { stream: Way::Closed, data: Way::Open });
+        line.cut(Cut { stream: Way::Cut, data: Way::Open });
         assert!(said(&mut stream, b"closed").await.is_err());
         assert_eq!(said(&mut data, b"still here").await.unwrap(), b"still here");
     }

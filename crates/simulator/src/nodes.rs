@@ -1,25 +1,21 @@
 //! The cluster: three processes of the real server on this machine, each with a directory of its own.
 
-use std::fs::{self, File};
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::fs;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+use nix::sys::signal::Signal;
 use serde::Serialize;
+use slotcast_testkit::ports::ports;
+use slotcast_testkit::server::Server;
 use slotcast_wire::frame::Frame;
 use slotcast_wire::range::slot_range;
 use slotcast_wire::slot::SLOTS;
 
 use crate::SHARDS;
 use crate::channel::Channel;
-
-/// Where free ports are looked for: below those that the system gives to outgoing connections. Nodes speak to each other
-/// 10,000 above.
-const PORTS: std::ops::Range<u16> = 17_000..22_000;
-const BUS: u16 = 10_000;
 
 /// What a node's process does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -36,7 +32,7 @@ pub enum State {
 struct Node {
     port: u16,
     state: State,
-    child: Option<Child>,
+    child: Option<Server>,
 }
 
 /// See the module's documentation. When it is dropped, the processes end, and their directories go.
@@ -46,22 +42,14 @@ pub struct Nodes {
     nodes: Mutex<Vec<Node>>,
 }
 
-fn is_free(port: &u16) -> bool {
-    [*port, port + BUS].iter().all(|port| TcpListener::bind((Ipv4Addr::LOCALHOST, *port)).is_ok())
-}
-
 impl Nodes {
     /// One a shard.
     pub fn start(server: &Path) -> Result<Nodes, String> {
         let own = std::process::id();
         let folder = std::env::temp_dir().join(format!("slotcast-simulator-{own}"));
-        // Two simulators don't look at the same ports first.
-        let start = PORTS.start + (own % 400) as u16 * 10;
-        let ports = (start..PORTS.end).filter(is_free).take(SHARDS);
-        let nodes: Vec<Node> = ports.map(|port| Node { port, state: State::Dead, child: None }).collect();
-        if nodes.len() < SHARDS {
-            return Err(format!("there are no free ports from {start} to {}", PORTS.end));
-        }
+        let mut ports = ports(SHARDS);
+        ports.sort_unstable();
+        let nodes = ports.into_iter().map(|port| Node { port, state: State::Dead, child: None }).collect();
         let nodes = Nodes { server: server.to_owned(), folder, nodes: Mutex::new(nodes) };
         nodes.revive().map_err(|error| format!("{} can't be started: {error}", server.display()))?;
         Ok(nodes)
@@ -86,16 +74,13 @@ impl Nodes {
         let seeds = self.addresses();
         for (number, node) in self.lock().iter_mut().enumerate() {
             match &node.child {
-                Some(child) => signal(child, Signal::SIGCONT),
+                Some(child) => child.signal(Signal::SIGCONT),
                 None => {
                     let folder = self.folder.join(format!("node{}", number + 1));
-                    fs::create_dir_all(&folder)?;
-                    let log = File::options().create(true).append(true).open(folder.join("log"))?;
                     let mut command = Command::new(&self.server);
-                    command.args(["--port", &node.port.to_string()]).arg("--dir").arg(&folder);
+                    command.args(["--port", &node.port.to_string()]);
                     command.args(["--cluster-enabled", "yes", "--cluster-seeds"]).args(&seeds);
-                    command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
-                    node.child = Some(command.spawn()?);
+                    node.child = Some(Server::start(&mut command, &folder, &folder.join("log"))?);
                 }
             }
             node.state = State::Runs;
@@ -107,7 +92,7 @@ impl Nodes {
     pub fn pause(&self, number: usize) {
         let node = &mut self.lock()[number];
         if let Some(child) = &node.child {
-            signal(child, Signal::SIGSTOP);
+            child.signal(Signal::SIGSTOP);
             node.state = State::Paused;
         }
     }
@@ -136,16 +121,9 @@ impl Nodes {
     }
 }
 
-fn signal(child: &Child, signal: Signal) {
-    let _ = kill(Pid::from_raw(child.id() as i32), signal); // it may have ended
-}
-
 impl Node {
     fn end(&mut self) {
-        if let Some(mut child) = self.child.take() {
-            let _ = child.kill();
-            let _ = child.wait();
-        }
+        self.child = None;
         self.state = State::Dead;
     }
 }

@@ -49,7 +49,7 @@ impl Order {
     pub fn parse(text: &str) -> Option<Order> {
         let words: Vec<&str> = text.split_whitespace().collect();
         Some(match words.as_slice() {
-            ["cut", what, who] => Order::Cut(cut(what, Way::Closed)?, caches(who)?),
+            ["cut", what, who] => Order::Cut(cut(what, Way::Cut)?, caches(who)?),
             ["silence", what, who] => Order::Cut(cut(what, Way::Silent)?, caches(who)?),
             ["pause", who] => Order::Pause(caches(who)?),
             ["kill", who] => Order::Kill(caches(who)?),
@@ -203,7 +203,7 @@ mod tests {
 
     #[test]
     fn an_order_is_read_and_nonsense_is_refused() {
-        let stream = Cut { stream: Way::Closed, data: Way::Open };
+        let stream = Cut { stream: Way::Cut, data: Way::Open };
         assert_eq!(Order::parse("cut stream 1-5"), Some(Order::Cut(stream, 0..5)));
         assert_eq!(Order::parse("mend 10"), Some(Order::Mend(9..10)));
         assert_eq!(Order::parse("write 4 0"), Some(Order::Write(3, 0)));

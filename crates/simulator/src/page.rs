@@ -91,7 +91,7 @@ impl Scene {
 fn name(way: Way) -> &'static str {
     match way {
         Way::Open => "open",
-        Way::Closed => "cut",
+        Way::Cut => "cut",
         Way::Silent => "silent",
     }
 }

@@ -62,7 +62,7 @@ impl Stage {
         let (world, nodes) = (Arc::new(World::default()), Nodes::start(server)?);
         let (mut lines, mut applications) = (Vec::new(), Vec::new());
         for number in 0..CACHES {
-            let line = Line::new(&nodes.addresses()).await.map_err(|error| error.to_string())?;
+            let line = Line::new(&nodes.addresses()).map_err(|error| error.to_string())?;
             let application = Application::start(number, line.addresses.clone(), world.clone());
             applications.push(application.map_err(|error| error.to_string())?);
             lines.push(line);

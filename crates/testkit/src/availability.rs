@@ -10,12 +10,11 @@ use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
-use slotcast_wire::args;
-use slotcast_wire::frame::{Frame, FrameDecoder};
+use slotcast_wire::frame::Frame;
 use slotcast_wire::redirect::Redirect;
 use slotcast_wire::slot::slot_of;
 
-use crate::client::read_some;
+use crate::client::Client;
 
 /// Between two requests of a probe.
 const PACE: Duration = Duration::from_millis(50);
@@ -66,7 +65,7 @@ impl Availability {
         for slots in shards {
             let entry = Route::Redirected(nodes[0].cluster);
             let constant = key_in(slots, "constant");
-            Client::default()
+            Connections::default()
                 .call(entry, &["SET", &constant, CONSTANT])
                 .map_err(|error| error.to_string())?;
             probes.start(entry, Request::Set(key_in(slots, "load"), bytes));
@@ -208,7 +207,7 @@ impl Probe {
         self.history.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn attempt(&self, client: &mut Client) -> io::Result<()> {
+    fn attempt(&self, client: &mut Connections) -> io::Result<()> {
         match &self.request {
             Request::Get(key) => {
                 let reply = client.call(self.route, &["GET", key])?;
@@ -239,7 +238,7 @@ impl Probe {
 }
 
 fn repeat(probe: &Weak<Probe>) {
-    let mut client = Client::default();
+    let mut client = Connections::default();
     while let Some(probe) = probe.upgrade() {
         match probe.attempt(&mut client) {
             Ok(()) => probe.history().served.push(Instant::now()),
@@ -251,9 +250,9 @@ fn repeat(probe: &Weak<Probe>) {
 
 /// Keeps each connection until it breaks.
 #[derive(Default)]
-struct Client(HashMap<SocketAddr, TcpStream>);
+struct Connections(HashMap<SocketAddr, Client>);
 
-impl Client {
+impl Connections {
     /// An error reply is an error.
     fn call(&mut self, route: Route, words: &[&str]) -> io::Result<Frame> {
         let address = self.resolve(route)?;
@@ -281,26 +280,11 @@ impl Client {
     }
 
     fn exchange(&mut self, address: SocketAddr, words: &[&str]) -> io::Result<Frame> {
-        let mut stream = self.0.remove(&address).map_or_else(|| connect(address), Ok)?;
-        let mut request = Vec::new();
-        args::encode(words.iter(), &mut request);
-        stream.write_all(&request)?;
-        let mut decoder = FrameDecoder::default();
-        let mut received = Vec::new();
-        let mut chunk = [0; 4096];
-        loop {
-            let count = read_some(&mut stream, &mut chunk)?;
-            if count == 0 {
-                return Err(io::Error::other("the node closes the connection"));
-            }
-            received.extend_from_slice(&chunk[..count]);
-            let (used, reply) = decoder.decode(&received).map_err(|_| io::ErrorKind::InvalidData)?;
-            received.drain(..used);
-            if let Some(reply) = reply {
-                self.0.insert(address, stream);
-                return Ok(reply);
-            }
-        }
+        let mut client = self.0.remove(&address).map_or_else(|| connect(address).map(Client::over), Ok)?;
+        client.request(words)?;
+        let reply = client.frame()?;
+        self.0.insert(address, client);
+        Ok(reply)
     }
 }
 

@@ -1,42 +1,132 @@
-//! A blocking client that speaks frames, and panics where a test cannot go on.
+//! The RESP client of tests, over a blocking stream or one of tokio's. Methods without a `Result` panic where a test cannot go on.
 
-use std::io::{Read, Write};
-use std::net::TcpStream;
+use std::io::{self, Read, Write};
+use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
 use slotcast_wire::args::OwnedArgs;
 use slotcast_wire::frame::{Frame, FrameDecoder};
+use tokio::io::AsyncReadExt;
 
 /// Longest wait for anything.
 pub const LIMIT: Duration = Duration::from_secs(30);
+/// Bytes that are read at once.
+const CHUNK: usize = 64 << 10;
 
 /// Connects to a server on this machine.
 pub fn connect(port: u16) -> Client {
-    let stream = TcpStream::connect(("127.0.0.1", port)).expect("a connection");
-    stream.set_read_timeout(Some(LIMIT)).expect("a timeout");
-    stream.set_nodelay(true).expect("no delay");
-    Client { stream, decoder: FrameDecoder::default(), unread: Vec::new() }
+    Client::open(([127, 0, 0, 1], port), LIMIT).expect("a connection")
 }
 
 /// One read that no signal ends. On a socket with a timeout, the exit of any test's child process may interrupt the call.
-pub fn read_some(mut from: impl Read, buffer: &mut [u8]) -> std::io::Result<usize> {
+pub fn read_some(mut from: impl Read, buffer: &mut [u8]) -> io::Result<usize> {
     loop {
         match from.read(buffer) {
-            Err(error) if error.kind() == std::io::ErrorKind::Interrupted => {}
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
             read => return read,
         }
     }
 }
 
 /// A connection.
-pub struct Client {
-    /// For tests that shut it down or change its timeouts.
-    pub stream: TcpStream,
+pub struct Client<S = TcpStream> {
+    /// For tests that write to it, shut it down or change its timeouts.
+    pub stream: S,
     decoder: FrameDecoder,
     unread: Vec<u8>,
 }
 
+impl<S> Client<S> {
+    /// Over a stream that is connected.
+    pub fn over(stream: S) -> Self {
+        Client { stream, decoder: FrameDecoder::default(), unread: Vec::new() }
+    }
+
+    /// Whether bytes have arrived beyond the frames that were taken.
+    pub fn has_unread(&self) -> bool {
+        !self.unread.is_empty()
+    }
+
+    fn decode(&mut self) -> io::Result<Option<Frame>> {
+        let (used, frame) = self.decoder.decode(&self.unread).map_err(io::Error::other)?;
+        self.unread.drain(..used);
+        Ok(frame)
+    }
+}
+
+impl Client<tokio::net::TcpStream> {
+    /// The next frame. May be dropped and called again.
+    pub async fn receive(&mut self) -> io::Result<Frame> {
+        loop {
+            if let Some(frame) = self.decode()? {
+                return Ok(frame);
+            }
+            if self.stream.read_buf(&mut self.unread).await? == 0 {
+                return Err(closed());
+            }
+        }
+    }
+}
+
+fn closed() -> io::Error {
+    io::Error::new(io::ErrorKind::UnexpectedEof, "closed")
+}
+
+impl<S: Read> Client<S> {
+    /// The next frame.
+    pub fn frame(&mut self) -> io::Result<Frame> {
+        loop {
+            if let Some(frame) = self.decode()? {
+                return Ok(frame);
+            }
+            self.fill()?;
+        }
+    }
+
+    /// The next line as it was sent, without its end; empty once the node has closed the connection.
+    pub fn line(&mut self) -> io::Result<String> {
+        let length = loop {
+            if let Some(end) = self.unread.iter().position(|byte| *byte == b'\n') {
+                break end + 1;
+            }
+            match self.fill() {
+                Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => break self.unread.len(),
+                filled => filled?,
+            }
+        };
+        Ok(self.text(length)?.trim_end().to_owned())
+    }
+
+    /// The next bytes, as text.
+    pub fn text(&mut self, length: usize) -> io::Result<String> {
+        while self.unread.len() < length {
+            self.fill()?;
+        }
+        Ok(String::from_utf8_lossy(self.unread.drain(..length).as_slice()).into_owned())
+    }
+
+    fn fill(&mut self) -> io::Result<()> {
+        let mut chunk = [0; CHUNK];
+        let count = read_some(&mut self.stream, &mut chunk)?;
+        self.unread.extend_from_slice(&chunk[..count]);
+        if count == 0 { Err(closed()) } else { Ok(()) }
+    }
+}
+
 impl Client {
+    /// Connects. That, and each read, may take `patience`.
+    pub fn open(address: impl Into<SocketAddr>, patience: Duration) -> io::Result<Client> {
+        let stream = TcpStream::connect_timeout(&address.into(), patience)?;
+        stream.set_read_timeout(Some(patience))?;
+        stream.set_nodelay(true)?;
+        Ok(Client::over(stream))
+    }
+
+    /// Sends one request.
+    pub fn request(&mut self, words: &[&str]) -> io::Result<()> {
+        self.stream.write_all(OwnedArgs::from_iter(words).encoded())
+    }
+
     /// Sends bytes as they are.
     pub fn send(&mut self, bytes: &[u8]) {
         self.stream.write_all(bytes).expect("the node takes bytes");
@@ -45,19 +135,14 @@ impl Client {
     /// The next frame; `None`: the node has closed the connection.
     #[expect(clippy::should_implement_trait, reason = "it blocks and panics, which an iterator should not")]
     pub fn next(&mut self) -> Option<Frame> {
-        let mut chunk = [0; 64 << 10];
-        loop {
-            let (used, frame) = self.decoder.decode(&self.unread).expect("well-formed frames");
-            self.unread.drain(..used);
-            if frame.is_some() {
-                return frame;
+        match self.frame() {
+            Ok(frame) => Some(frame),
+            Err(error)
+                if matches!(error.kind(), io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset) =>
+            {
+                None
             }
-            match read_some(&mut self.stream, &mut chunk) {
-                Ok(0) => return None,
-                Ok(count) => self.unread.extend_from_slice(&chunk[..count]),
-                Err(error) if error.kind() == std::io::ErrorKind::ConnectionReset => return None,
-                Err(error) => panic!("no frame: {error}"),
-            }
+            Err(error) => panic!("no frame: {error}"),
         }
     }
 

@@ -2,7 +2,7 @@
 //!
 //! That nobody listens on a port does not make it free: another process's node may be about to start there, or have been
 //! killed for a moment. So a process claims ten ports at a time by holding the first of them by UDP until it ends, as the
-//! tests in other languages do (`claim` in scripts/lib/clusters.py).
+//! tests in other languages do (`claim` in scripts/lib/loopback.py).
 
 use std::net::{TcpStream, UdpSocket};
 use std::ops::Range;
@@ -12,8 +12,10 @@ use std::sync::Mutex;
 const PORTS: Range<u16> = 11_000..20_000;
 /// So many are claimed at a time.
 const BLOCK: u16 = 10;
+/// A node's bus port is so far above its port.
+pub const BUS: u16 = 10_000;
 /// What comes with a port: itself, the one that tests take for TLS or as `replica-port`, and its bus port.
-const OFFSETS: [u16; 3] = [0, 5_000, 10_000];
+const OFFSETS: [u16; 3] = [0, 5_000, BUS];
 
 /// What this process has claimed.
 struct Claims {

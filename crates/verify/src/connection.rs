@@ -6,9 +6,10 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use slotcast_testkit::client::Client;
 use slotcast_wire::args;
-use slotcast_wire::frame::{Frame, FrameDecoder};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use slotcast_wire::frame::Frame;
+use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep_until, timeout};
 
@@ -43,11 +44,7 @@ pub enum Silence {
 }
 
 /// An open connection.
-pub struct Connection {
-    stream: TcpStream,
-    decoder: FrameDecoder,
-    received: Vec<u8>,
-}
+pub struct Connection(Client<TcpStream>);
 
 impl Connection {
     /// Connects to a node.
@@ -55,13 +52,13 @@ impl Connection {
         let stream = timeout(CONNECT, TcpStream::connect(node)).await;
         let stream = stream.ok().and_then(Result::ok).ok_or(Silence::NotSent)?;
         let _ = stream.set_nodelay(true);
-        Ok(Connection { stream, decoder: FrameDecoder::default(), received: Vec::new() })
+        Ok(Connection(Client::over(stream)))
     }
 
     /// Whether the node has closed it, or said what it wasn't asked.
     pub fn is_stale(&self) -> bool {
-        let read = self.stream.try_read(&mut [0; 1]);
-        if !self.received.is_empty() || read.as_ref().is_ok_and(|count| *count > 0) {
+        let read = self.0.stream.try_read(&mut [0; 1]);
+        if self.0.has_unread() || read.as_ref().is_ok_and(|count| *count > 0) {
             UNASKED.fetch_add(1, Ordering::Relaxed);
             return true;
         }
@@ -92,22 +89,12 @@ impl Connection {
     pub async fn write(&mut self, requests: &[Vec<impl AsRef<[u8]>>]) -> io::Result<()> {
         let mut bytes = Vec::new();
         requests.iter().for_each(|words| args::encode(words.iter(), &mut bytes));
-        self.stream.write_all(&bytes).await
+        self.0.stream.write_all(&bytes).await
     }
 
     /// The next frame. May be dropped and called again.
     pub async fn reply(&mut self) -> io::Result<Frame> {
-        loop {
-            let (used, frame) =
-                self.decoder.decode(&self.received).map_err(|_| io::ErrorKind::InvalidData)?;
-            self.received.drain(..used);
-            if let Some(frame) = frame {
-                return Ok(frame);
-            }
-            if self.stream.read_buf(&mut self.received).await? == 0 {
-                return Err(io::ErrorKind::UnexpectedEof.into());
-            }
-        }
+        self.0.receive().await
     }
 }
 

@@ -1,17 +1,17 @@
 //! The nodes: processes of the real server, each with a directory and a log file of its own.
 
 use std::cell::{Cell, RefCell};
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, File};
 use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Command, ExitStatus};
 use std::time::{Duration, Instant};
 
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+use nix::sys::signal::Signal;
 use slotcast_testkit::availability::Ports;
 use slotcast_testkit::bad_disk::{self, BadDisk};
+use slotcast_testkit::server::Server;
 use tokio::time::sleep;
 
 use crate::disk::Disk;
@@ -97,12 +97,13 @@ pub struct Node {
     pub log: PathBuf,
     /// The network namespace it lives in, if any.
     namespace: Option<String>,
+    /// Declared before its disks, so that it ends before they go.
+    child: RefCell<Option<Server>>,
     /// The disk that its directory is on, if it has one of its own.
     pub disk: Option<Disk>,
     /// Makes its directory slow, hung or full, after [`Node::use_bad_disk`].
     pub bad_disk: Option<BadDisk>,
     launch: Launch,
-    child: RefCell<Option<Child>>,
     /// How its last process has ended.
     pub exit: Cell<Option<ExitStatus>>,
 }
@@ -175,8 +176,6 @@ impl Node {
 
     /// Starts it, with the addresses that a cluster's nodes have now; a single node with none.
     pub fn start(&self, seeds: &[SocketAddr]) -> io::Result<()> {
-        fs::create_dir_all(&self.dir)?;
-        let log = OpenOptions::new().create(true).append(true).open(&self.log)?;
         let mut command = match &self.namespace {
             Some(namespace) => {
                 // Each of these becomes the next, so that in the end the server's process is the one to signal.
@@ -217,9 +216,7 @@ impl Node {
         binds.dedup();
         command.args(["--port", &self.address.port().to_string(), "--bind"]);
         command.args(binds.iter().map(|ip| ip.to_string()));
-        command.arg("--dir").arg(&self.dir);
-        command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
-        *self.child.borrow_mut() = Some(command.spawn()?);
+        *self.child.borrow_mut() = Some(Server::start(&mut command, &self.dir, &self.log)?);
         Ok(())
     }
 
@@ -241,30 +238,20 @@ impl Node {
         let ended = child.as_mut().is_none_or(|child| !matches!(child.try_wait(), Ok(None)));
         if let Some(mut child) = child.take_if(|_| ended) {
             self.exit.set(child.try_wait().ok().flatten());
-            self.tidy_after(&child);
         }
         !ended
-    }
-
-    /// Removes the shared memory that libfaketime leaves behind when its process is killed.
-    fn tidy_after(&self, child: &Child) {
-        if self.launch.faketime.is_some() {
-            for name in ["faketime_shm", "sem.faketime_sem"] {
-                let _ = fs::remove_file(format!("/dev/shm/{name}_{}", child.id()));
-            }
-        }
     }
 
     /// Sends a signal, if it runs.
     pub fn signal(&self, signal: Signal) {
         if let Some(child) = self.child.borrow().as_ref() {
-            let _ = kill(Pid::from_raw(child.id() as i32), signal);
+            child.signal(signal);
         }
     }
 
     /// The process, if it has one.
     pub fn pid(&self) -> Option<u32> {
-        self.child.borrow().as_ref().map(Child::id)
+        self.child.borrow().as_ref().map(|child| child.id())
     }
 
     /// SIGKILL, and waits for the end.
@@ -317,15 +304,5 @@ impl Node {
             log.read_to_end(&mut text)
         });
         read.map_or(String::new(), |_| String::from_utf8_lossy(&text).into_owned())
-    }
-}
-
-impl Drop for Node {
-    fn drop(&mut self) {
-        if let Some(mut child) = self.child.borrow_mut().take() {
-            let _ = child.kill();
-            let _ = child.wait();
-            self.tidy_after(&child);
-        }
     }
 }

@@ -14,7 +14,8 @@ mod threads;
 
 use std::fmt::Debug;
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
+
+use slotcast_testkit::poll;
 
 use crate::nodes::{Cluster, Connection, LIMIT, ask};
 
@@ -24,16 +25,8 @@ const TAGS: [&str; 3] = ["{b}", "{c}", "{a}"];
 
 /// Looks until what it sees is as wanted, and returns that.
 #[track_caller]
-fn until<T: Debug>(mut look: impl FnMut() -> T, is_wanted: impl Fn(&T) -> bool) -> T {
-    let begun = Instant::now();
-    loop {
-        let seen = look();
-        if is_wanted(&seen) {
-            return seen;
-        }
-        assert!(begun.elapsed() < LIMIT, "it stays at {seen:#?}");
-        std::thread::sleep(Duration::from_millis(50));
-    }
+fn until<T: Debug>(look: impl FnMut() -> T, is_wanted: impl Fn(&T) -> bool) -> T {
+    poll::value(LIMIT, look, is_wanted)
 }
 
 /// The lines of the reply to an inline request, without the lengths of its arrays and strings.

@@ -29,16 +29,16 @@ pub struct Lines(Vec<Proxy>);
 
 impl Lines {
     /// With the options of a cache that goes through them.
-    pub async fn to(cluster: &Cluster) -> (Lines, Options) {
-        let proxies = join_all(cluster.ports.iter().map(|port| Proxy::start(*port))).await;
-        let through = proxies.iter().map(|proxy| format!("127.0.0.1:{}", proxy.port));
+    pub fn to(cluster: &Cluster) -> (Lines, Options) {
+        let proxies: Vec<Proxy> = cluster.ports.iter().copied().map(Proxy::start).collect();
+        let through = proxies.iter().map(|proxy| proxy.address.to_string());
         let direct = options(cluster);
         let options = Options { addresses: direct.seeds.iter().cloned().zip(through).collect(), ..direct };
         (Lines(proxies), options)
     }
 
     pub async fn set(&self, line: Line) {
-        self.0.iter().for_each(|proxy| _ = proxy.line.send_replace(line));
+        self.0.iter().for_each(|proxy| proxy.set(line));
         sleep(Duration::from_millis(1)).await; // the proxies run on this thread
     }
 }
@@ -60,7 +60,7 @@ pub async fn give_up(write: impl Future) {
 fn ones_own_write_that_arrives_late_does_not_pass_for_anothers() {
     play(async {
         let cluster = Cluster::start("near-twice", &[]);
-        let (lines, options) = Lines::to(&cluster).await;
+        let (lines, options) = Lines::to(&cluster);
         let near = cache(options).await;
         near.put("k", "before".to_owned()).await.unwrap();
         in_step(&near).await;

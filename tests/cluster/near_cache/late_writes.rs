@@ -2,6 +2,7 @@
 
 use std::convert::Infallible;
 use std::future::pending;
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use futures::future::join_all;
@@ -11,8 +12,9 @@ use slotcast_near_cache::options::{Login, Options};
 use slotcast_near_cache::policy::Policy;
 use slotcast_near_cache::recovering::Sent;
 use slotcast_near_cache::write_behind::Portion;
+use slotcast_testkit::proxy::{ANY_PORT, Link, listen};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpStream;
 use tokio::sync::oneshot;
 
 use crate::near_cache::absences::until;
@@ -42,36 +44,29 @@ struct Relay(Arc<Mutex<Option<Wanted>>>);
 
 impl Relay {
     /// With the options of a cache that goes through it.
-    async fn to(cluster: &Cluster) -> (Relay, Options) {
+    fn to(cluster: &Cluster) -> (Relay, Options) {
         let (relay, mut options) = (Relay::default(), patient(cluster));
         for node in options.seeds.clone() {
-            let (listener, relay) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), relay.clone());
-            options.addresses.push((node.clone(), listener.local_addr().unwrap().to_string()));
-            tokio::spawn(async move {
-                while let Ok((client, _)) = listener.accept().await {
-                    tokio::spawn(relay.clone().forward(client, TcpStream::connect(&node).await.unwrap()));
-                }
-            });
+            let relay = relay.clone();
+            let target = node.parse().unwrap();
+            let address = listen(ANY_PORT, move |client| relay.clone().forward(client, target));
+            options.addresses.push((node, address.unwrap().to_string()));
         }
         (relay, options)
     }
 
-    async fn forward(self, mut client: TcpStream, mut node: TcpStream) -> Option<()> {
-        client.set_nodelay(true).and(node.set_nodelay(true)).ok()?;
-        let (mut up, mut down) = (vec![0; 1 << 16], vec![0; 1 << 16]);
-        loop {
-            tokio::select! {
-                read = node.read(&mut down) => client.write_all(&down[..read.ok().filter(|n| *n > 0)?]).await.ok()?,
-                read = client.read(&mut up) => {
-                    let request = &up[..read.ok().filter(|n| *n > 0)?];
-                    let wanted = self.0.lock().take_if(|(is_it, _)| is_it(&String::from_utf8_lossy(request)));
-                    match wanted {
-                        Some((_, tell)) => return tell.send(Held(node, request.to_vec())).ok(),
-                        None => node.write_all(request).await.ok()?,
-                    }
-                }
-            }
+    async fn forward(self, client: TcpStream, node: SocketAddr) -> std::io::Result<()> {
+        let mut link = Link::open(client, node).await?;
+        let mut wanted = None;
+        let trap = |request: &[u8]| {
+            wanted = self.0.lock().take_if(|(is_it, _)| is_it(&String::from_utf8_lossy(request)));
+            wanted.is_some()
+        };
+        let request = link.carry_until(trap, |_| false).await?;
+        if let Some((request, (_, tell))) = request.zip(wanted) {
+            let _ = tell.send(Held(link.server, request));
         }
+        Ok(())
     }
 
     /// Keeps back the next such request.
@@ -106,7 +101,7 @@ fn a_dropped_write_does_not_land_over_a_newer_one() {
     play(async {
         let cluster = Cluster::start("near-late", &[]);
         cluster.ask(&["ACL", "SETUSER", "simple", "on", ">secret", "~*", "+@all", "-@scripting"]);
-        let (relay, through) = Relay::to(&cluster).await;
+        let (relay, through) = Relay::to(&cluster);
         let (near, other) = (cache(through.clone()).await, cache(options(&cluster)).await);
         let newest = NearCache::builder(through.clone()).newest_wins().connect().await.unwrap();
         let login = Some(Login { user: "simple".into(), password: "secret".into() });
@@ -139,7 +134,7 @@ fn a_dropped_write_does_not_land_over_a_newer_one() {
 fn a_late_report_leaves_the_same_value_in_the_queue_when_it_waits_again() {
     play(async {
         let cluster = Cluster::start("near-report", &[]);
-        let (relay, through) = Relay::to(&cluster).await;
+        let (relay, through) = Relay::to(&cluster);
         let behind = cache(through).await.write_behind("switch");
         let (held, stored) =
             (Mutex::new(relay.hold(|request| request.contains("is_ours"))), Mutex::new(Vec::new()));
@@ -169,7 +164,7 @@ fn a_late_report_leaves_the_same_value_in_the_queue_when_it_waits_again() {
 fn an_unanswered_set_does_not_pass_for_anothers_write() {
     play(async {
         let cluster = Cluster::start("near-own", &[]);
-        let (relay, through) = Relay::to(&cluster).await;
+        let (relay, through) = Relay::to(&cluster);
         let near = cache(through).await;
         let held = relay.abandon(near.set("through", "stale", None)).await;
         let store = async {
@@ -271,7 +266,7 @@ fn a_slow_put_does_not_land_over_a_later_one_that_was_deferred() {
 fn a_deferred_removal_of_an_absent_key_counts_even_if_its_version_is_refused() {
     play(async {
         let cluster = Cluster::start("near-vacant", &[]);
-        let (relay, through) = Relay::to(&cluster).await;
+        let (relay, through) = Relay::to(&cluster);
         let near = cache(through).await;
         let held = relay.hold(|request| request.contains("DELEX"));
         assert!(futures::poll!(Box::pin(near.remove("k"))).is_pending());
@@ -288,7 +283,7 @@ fn a_deferred_removal_of_an_absent_key_counts_even_if_its_version_is_refused() {
 fn a_put_behind_an_unanswered_removal_is_kept_only_if_a_record_shows_the_removal_as_its_own() {
     play(async {
         let cluster = Cluster::start("near-removal", &[]);
-        let (relay, through) = Relay::to(&cluster).await;
+        let (relay, through) = Relay::to(&cluster);
         let plain = cache(through.clone()).await;
         let newest = NearCache::builder(through).newest_wins().connect().await.unwrap();
         let cases = [

@@ -24,9 +24,8 @@ use std::time::{Duration, Instant};
 use futures::StreamExt;
 use slotcast_near_cache::cache::{NearCache, Source, Stats};
 use slotcast_near_cache::options::{Login, Options};
+use slotcast_testkit::proxy::{Line, Proxy};
 use slotcast_wire::slot::slot_of;
-use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::watch;
 
 use crate::nodes::{Cluster, LIMIT};
 
@@ -53,58 +52,6 @@ pub fn key(n: usize) -> String {
     format!("product:{n}")
 }
 
-/// What a proxy does with its connections.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Line {
-    Open,
-    Cut,
-    /// They stay open, and nothing gets through.
-    Silent,
-}
-
-/// Between a cache and a node.
-struct Proxy {
-    port: u16,
-    line: watch::Sender<Line>,
-}
-
-impl Proxy {
-    async fn start(to: u16) -> Proxy {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let port = listener.local_addr().unwrap().port();
-        let (line, state) = watch::channel(Line::Open);
-        tokio::spawn(async move {
-            while let Ok((client, _)) = listener.accept().await {
-                tokio::spawn(connect(client, to, state.clone()));
-            }
-        });
-        Proxy { port, line }
-    }
-}
-
-async fn connect(client: TcpStream, to: u16, mut line: watch::Receiver<Line>) {
-    let mut forwarding = Box::pin(forward(client, to));
-    loop {
-        let now = *line.borrow_and_update();
-        tokio::select! {
-            _ = &mut forwarding, if now == Line::Open => return,
-            changed = line.changed(), if now != Line::Cut => {
-                if changed.is_err() {
-                    return;
-                }
-            }
-            else => return,
-        }
-    }
-}
-
-async fn forward(mut client: TcpStream, to: u16) -> std::io::Result<()> {
-    let mut node = TcpStream::connect(("127.0.0.1", to)).await?;
-    client.set_nodelay(true)?;
-    node.set_nodelay(true)?;
-    tokio::io::copy_bidirectional(&mut client, &mut node).await.map(drop)
-}
-
 /// A cache behind proxies, and a writer that isn't.
 pub struct Scene {
     pub cluster: Cluster,
@@ -124,12 +71,9 @@ impl Scene {
 
     pub async fn of(cluster: Cluster) -> Scene {
         let size = size();
-        let mut proxies = Vec::new();
-        for port in &cluster.ports {
-            proxies.push(Proxy::start(*port).await);
-        }
+        let proxies: Vec<Proxy> = cluster.ports.iter().copied().map(Proxy::start).collect();
         let seeds: Vec<String> = cluster.ports.iter().map(|port| format!("127.0.0.1:{port}")).collect();
-        let through = proxies.iter().map(|proxy| format!("127.0.0.1:{}", proxy.port));
+        let through = proxies.iter().map(|proxy| proxy.address.to_string());
         let options = Options {
             addresses: seeds.iter().cloned().zip(through).collect(),
             max_staleness: STALENESS,
@@ -186,9 +130,7 @@ impl Scene {
     }
 
     fn set(&self, line: Line) {
-        self.proxies.iter().for_each(|proxy| {
-            proxy.line.send_replace(line);
-        });
+        self.proxies.iter().for_each(|proxy| proxy.set(line));
     }
 
     /// The streams have caught up with all that is written by now. Each is vouched for every quarter of a second, for what was

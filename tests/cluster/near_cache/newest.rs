@@ -25,7 +25,7 @@ struct Writer {
 
 impl Writer {
     async fn start(cluster: &Cluster) -> Writer {
-        let (lines, options) = Lines::to(cluster).await;
+        let (lines, options) = Lines::to(cluster);
         let cache = NearCache::builder(options).newest_wins().connect().await.unwrap();
         Writer { lines, cache }
     }

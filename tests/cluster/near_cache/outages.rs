@@ -35,7 +35,7 @@ fn calls_end_at_once_while_the_cluster_is_cut_off_or_silent() {
     play(async {
         let cluster = Cluster::start("near-down", &[]);
         let outage = async |line: Line| {
-            let (lines, options) = Lines::to(&cluster).await;
+            let (lines, options) = Lines::to(&cluster);
             let near = cache(Options { timeout: TIMEOUT, ..options }).await;
             let key = |name: &str| format!("{{{line:?}}}{name}");
             lines.set(line).await;
@@ -56,7 +56,7 @@ fn calls_end_at_once_while_the_cluster_is_cut_off_or_silent() {
 fn a_short_outage_fails_no_read_and_what_is_loaded_in_a_long_one_is_kept() {
     play(async {
         let cluster = Cluster::start("near-short", &[]);
-        let (lines, options) = Lines::to(&cluster).await;
+        let (lines, options) = Lines::to(&cluster);
         let bound = Duration::from_secs(1);
         let near = cache(Options { max_staleness: bound, ..options }).await;
         lines.set(Line::Cut).await;
@@ -118,7 +118,7 @@ fn when_the_only_leader_hangs_the_seeds_name_the_next() {
 fn a_slow_cluster_costs_no_load_without_the_lease_and_a_silent_one_fails_no_read() {
     play(async {
         let cluster = Cluster::start("near-slow-lease", &[]);
-        let (lines, options) = Lines::to(&cluster).await;
+        let (lines, options) = Lines::to(&cluster);
         let policy = Policy { lease: LIMIT, hard_timeout: LIMIT, ..Policy::default() };
         let slow = 3 * policy.soft_timeout;
         let options = Options { policy, max_staleness: LIMIT, ..options };

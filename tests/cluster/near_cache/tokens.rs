@@ -26,7 +26,7 @@ fn exists(cluster: &Cluster, key: &[u8]) -> bool {
 fn a_write_under_an_outdated_or_invented_token_removes_the_key_under_its_present_name() {
     play(async {
         let cluster = Cluster::start("near-tokens", &[]);
-        let (lines, through) = Lines::to(&cluster).await;
+        let (lines, through) = Lines::to(&cluster);
         let (one, other) = (cache(options(&cluster)).await, cache(through).await);
         in_step(&one).await;
         in_step(&other).await;

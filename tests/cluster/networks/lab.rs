@@ -6,14 +6,18 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::{self, Write};
-use std::net::{Shutdown, TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::path::PathBuf;
-use std::process::{Child, Command};
-use std::thread::{self, sleep};
-use std::time::{Duration, Instant};
+use std::process::Command;
+use std::thread;
+use std::time::Duration;
 
-use slotcast_testkit::client::read_some;
-use slotcast_wire::frame::{Frame, FrameDecoder};
+use slotcast_testkit::client::Client;
+use slotcast_testkit::node::binary;
+use slotcast_testkit::poll;
+use slotcast_testkit::proxy::{forward, listen};
+use slotcast_testkit::server::Server;
+use slotcast_wire::frame::Frame;
 
 use crate::nodes::LIMIT;
 
@@ -30,7 +34,7 @@ pub const HOST: &str = "10.9.0.1";
 /// A network and the nodes that run in it, by the names of their machines.
 pub struct Lab {
     dir: PathBuf,
-    nodes: BTreeMap<String, Child>,
+    nodes: BTreeMap<String, Server>,
     links: usize,
 }
 
@@ -129,17 +133,8 @@ impl Lab {
 
     /// Carries the connections to a port of [`HOST`] to another address, as Docker's proxy does.
     pub fn publish(&self, port: u16, to: String) {
-        let listener = TcpListener::bind((HOST, port)).unwrap();
-        thread::spawn(move || {
-            for near in listener.incoming().flatten() {
-                let Ok(far) = TcpStream::connect(&to) else { continue };
-                for (mut from, mut to) in [(near.try_clone().unwrap(), far.try_clone().unwrap()), (far, near)]
-                {
-                    let _ = to.set_nodelay(true);
-                    thread::spawn(move || drop((io::copy(&mut from, &mut to), to.shutdown(Shutdown::Both))));
-                }
-            }
-        });
+        let to = to.parse().unwrap();
+        listen((HOST, port), move |client| forward(client, to, Duration::ZERO)).unwrap();
     }
 
     /// From now on these names resolve, and no others.
@@ -151,23 +146,17 @@ impl Lab {
     /// Starts the node of a machine; `machine/2` is a further node there. A comma in `flags` is a blank within one argument.
     pub fn run(&mut self, node: &str, flags: &str) {
         let dir = self.dir.join(node.replace('/', "-"));
-        fs::create_dir_all(&dir).unwrap();
-        let log = fs::OpenOptions::new().create(true).append(true).open(dir.join("log")).unwrap();
-        let child = Command::new("nsenter")
+        let mut command = Command::new("nsenter");
+        command
             .arg(format!("--net=/run/netns/{}", node.split('/').next().unwrap()))
-            .arg(std::env::var("SLOTCAST_BINARY").unwrap_or(env!("CARGO_BIN_EXE_slotcast").into()))
-            .args(["--cluster-enabled", "yes", "--protected-mode", "no", "--io-threads", "1", "--dir"])
-            .arg(dir)
-            .args(flags.split_whitespace().map(|word| word.replace(',', " ")))
-            .stdout(log)
-            .spawn();
-        self.nodes.insert(node.to_owned(), child.unwrap());
+            .arg(binary())
+            .args(["--cluster-enabled", "yes", "--protected-mode", "no", "--io-threads", "1"])
+            .args(flags.split_whitespace().map(|word| word.replace(',', " ")));
+        self.nodes.insert(node.to_owned(), Server::start(&mut command, &dir, &dir.join("log")).unwrap());
     }
 
     pub fn kill(&mut self, node: &str) {
-        let mut child = self.nodes.remove(node).unwrap();
-        child.kill().unwrap();
-        child.wait().unwrap();
+        drop(self.nodes.remove(node).unwrap());
     }
 
     pub fn log(&self, node: &str) -> String {
@@ -189,16 +178,7 @@ pub fn ask(address: &str, request: &str) -> String {
         let mut stream = TcpStream::connect(address)?;
         stream.set_read_timeout(Some(LIMIT))?;
         stream.write_all(format!("{request}\r\n").as_bytes())?;
-        let (mut unread, mut chunk) = (Vec::new(), [0; 4096]);
-        loop {
-            match read_some(&mut stream, &mut chunk)? {
-                0 => return Err(io::ErrorKind::UnexpectedEof.into()),
-                count => unread.extend_from_slice(&chunk[..count]),
-            }
-            if let (_, Some(frame)) = FrameDecoder::default().decode(&unread).unwrap() {
-                return Ok(frame);
-            }
-        }
+        Client::over(stream).frame()
     };
     reply().map_or_else(|error| format!("? {error}"), |frame| words(&frame) + " ")
 }
@@ -217,15 +197,10 @@ fn words(frame: &Frame) -> String {
 /// Asks until the reply is as wanted, and returns that.
 #[track_caller]
 pub fn until(address: &str, request: &str, is_wanted: impl Fn(&str) -> bool) -> String {
-    let begun = Instant::now();
-    loop {
+    poll::within(LIMIT, || {
         let reply = ask(address, request);
-        if is_wanted(&reply) {
-            return reply;
-        }
-        assert!(begun.elapsed() < LIMIT, "{address} answers {request} with {reply}");
-        sleep(Duration::from_millis(20));
-    }
+        if is_wanted(&reply) { Ok(reply) } else { Err(format!("{address} answers {request} with {reply}")) }
+    })
 }
 
 /// Asks until the reply has all these parts, and returns it.

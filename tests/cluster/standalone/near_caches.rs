@@ -7,9 +7,9 @@ use slotcast_near_cache::cache::{NearCache, Source};
 use slotcast_near_cache::options::Options;
 use slotcast_testkit::authority::{Authority, directory};
 use slotcast_testkit::ports::ports;
+use slotcast_testkit::proxy::{ANY_PORT, forward, listen, loopback};
 use slotcast_wire::frame::Frame;
 use slotcast_wire::invalidation::read_stamp;
-use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{sleep, timeout};
 
 use super::{OFFSET, Plain, leader, start};
@@ -27,20 +27,9 @@ async fn cache_at(port: u16) -> NearCache {
 }
 
 /// A port that leads each connection to the next node's standalone port.
-async fn balancer(cluster: &Cluster) -> u16 {
-    let (listener, nodes) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), cluster.ports.clone());
-    let port = listener.local_addr().unwrap().port();
-    tokio::spawn(async move {
-        for node in nodes.into_iter().cycle() {
-            let (mut client, _) = listener.accept().await.unwrap();
-            tokio::spawn(async move {
-                let mut node = TcpStream::connect(("127.0.0.1", node + OFFSET)).await?;
-                client.set_nodelay(true).and(node.set_nodelay(true))?;
-                tokio::io::copy_bidirectional(&mut client, &mut node).await
-            });
-        }
-    });
-    port
+fn balancer(cluster: &Cluster) -> u16 {
+    let mut nodes = cluster.ports.clone().into_iter().map(|port| loopback(port + OFFSET)).cycle();
+    listen(ANY_PORT, move |client| forward(client, nodes.next().unwrap(), Duration::ZERO)).unwrap().port()
 }
 
 async fn until_hit(cache: &NearCache, key: &str, expected: &str) {
@@ -99,14 +88,14 @@ fn arrange_replicas(cluster: &Cluster, count: usize) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn all_keys_are_hits_at_every_node_while_replicas_go_and_come() {
     let cluster = start("near-ports", &["--durability", "memory"]);
-    let mut caches = vec![cache_at(balancer(&cluster).await).await];
+    let mut caches = vec![cache_at(balancer(&cluster)).await];
     for port in &cluster.ports {
         caches.push(cache_at(port + OFFSET).await);
     }
     all_follow(&cluster, &caches, "three replicas").await;
     arrange_replicas(&cluster, 1);
-    let with_hook = NearCache::builder(options([balancer(&cluster).await]))
-        .on_change(|_| async { Ok::<_, Infallible>(()) });
+    let with_hook =
+        NearCache::builder(options([balancer(&cluster)])).on_change(|_| async { Ok::<_, Infallible>(()) });
     caches.push(with_hook.newest_wins().connect().await.unwrap());
     all_follow(&cluster, &caches, "one replica").await;
     for (n, cache) in caches.iter().enumerate() {

@@ -4,11 +4,10 @@
 mod alone;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{SocketAddr, TcpStream};
-use std::sync::atomic::{AtomicU16, Ordering};
+use std::net::SocketAddr;
 use std::sync::{Arc, mpsc};
 use std::thread::{self, JoinHandle};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -32,6 +31,8 @@ use slotcast_raft::wal::recovery::WalOptions;
 use slotcast_raft::wal::simulated::SimulatedDisk;
 use slotcast_raft::wal::trust::{Boot, Sync};
 use slotcast_raft::wal::writer::Sizes;
+use slotcast_testkit::poll;
+use slotcast_testkit::ports::{BUS, next_port};
 use slotcast_topology::change::Change;
 use slotcast_topology::{Node as TopologyNode, Ports, Topology};
 use tokio::sync::oneshot;
@@ -182,25 +183,15 @@ impl Node {
 
 #[track_caller]
 fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
-    let deadline = Instant::now() + LIMIT;
-    while !holds() {
-        assert!(Instant::now() < deadline, "not within {LIMIT:?}: {what}");
-        thread::sleep(Duration::from_millis(5));
-    }
+    poll::every(Duration::from_millis(5), LIMIT, || holds().then_some(()).ok_or_else(|| what.to_owned()));
 }
 
 /// Bus addresses with free ports; ascending, as homes follow the addresses. They lie below the ports that the
 /// system gives to outgoing connections: a node that is down must find its own again.
 fn addresses<const N: usize>() -> [SocketAddr; N] {
-    static NEXT: AtomicU16 = AtomicU16::new(0);
-    let first = 20_000 + (std::process::id() % 100) as u16 * 100;
-    let address = || loop {
-        let address = SocketAddr::from(([127, 0, 0, 1], first + NEXT.fetch_add(1, Ordering::Relaxed)));
-        if TcpStream::connect(address).is_err() {
-            return address;
-        }
-    };
-    std::array::from_fn(|_| address())
+    let mut ports: [u16; N] = std::array::from_fn(|_| next_port());
+    ports.sort_unstable();
+    ports.map(|port| SocketAddr::from(([127, 0, 0, 1], port + BUS)))
 }
 
 fn id(n: u8) -> NodeId {

@@ -3,9 +3,10 @@
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::rc::Rc;
+use std::time::Duration;
 
-use tokio::io::copy_bidirectional;
-use tokio::net::{TcpListener, TcpStream};
+use slotcast_testkit::proxy::{forward, serve};
+use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 
 use crate::matrix::scene::Scene;
@@ -16,19 +17,8 @@ use crate::node::standalone_address;
 pub async fn start(scene: Rc<Scene>, offset: usize, tasks: &mut JoinSet<()>) -> io::Result<SocketAddr> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
     let address = listener.local_addr()?;
-    tasks.spawn_local(async move {
-        let mut connections = JoinSet::new();
-        while let Ok((client, _)) = listener.accept().await {
-            while connections.try_join_next().is_some() {}
-            connections.spawn(forward(client, standalone_address(scene.nodes[scene.balanced(offset)])));
-        }
-    });
+    tasks.spawn_local(serve(listener, move |client| {
+        forward(client, standalone_address(scene.nodes[scene.balanced(offset)]), Duration::ZERO)
+    }));
     Ok(address)
-}
-
-async fn forward(mut client: TcpStream, node: SocketAddr) -> io::Result<()> {
-    let mut node = TcpStream::connect(node).await?;
-    client.set_nodelay(true)?;
-    node.set_nodelay(true)?;
-    copy_bidirectional(&mut client, &mut node).await.map(drop)
 }

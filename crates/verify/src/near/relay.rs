@@ -3,10 +3,10 @@
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::pin::pin;
 use std::time::Duration;
 
-use tokio::io::{AsyncReadExt, AsyncWriteExt, copy};
+use slotcast_testkit::proxy::{Line, Link, serve, switched};
+use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -16,8 +16,6 @@ use crate::caches::Route;
 
 /// A node gets so long to execute a trapped request before it can learn that the client has gone.
 pub const LINGER: Duration = Duration::from_millis(300);
-/// Bytes of requests that are read at once. A marker is looked for within one read.
-const CHUNK: usize = 64 << 10;
 
 /// What the relays do. A trap is sprung by a marker in a request, so it lets pass whatever a library sends to prepare that request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -89,45 +87,29 @@ impl Switches {
 }
 
 async fn accept(listener: TcpListener, node: SocketAddr, switches: Switches) {
-    let mut connections = JoinSet::new();
-    while let Ok((cache, _)) = listener.accept().await {
-        while connections.try_join_next().is_some() {}
-        let switches = switches.clone();
-        connections.spawn(async move {
-            tokio::select! {
-                biased;
-                () = switches.until(Mode::Cut) => {}
-                _ = forward(cache, node, &switches) => {}
-            }
-        });
-    }
+    let line = |mode: &Mode| if *mode == Mode::Cut { Line::Cut } else { Line::Open };
+    serve(listener, |cache| {
+        switched(switches.mode.subscribe(), line, forward(cache, node, switches.clone()))
+    })
+    .await;
 }
 
-async fn forward(mut cache: TcpStream, node: SocketAddr, switches: &Switches) -> io::Result<()> {
-    let mut node = TcpStream::connect(node).await?;
-    cache.set_nodelay(true)?;
-    node.set_nodelay(true)?;
-    let ((mut from_cache, mut to_cache), (mut from_node, mut to_node)) = (cache.split(), node.split());
-    let (mut replies, mut chunk) = (pin!(copy(&mut from_node, &mut to_cache)), Vec::with_capacity(CHUNK));
+async fn forward(cache: TcpStream, node: SocketAddr, switches: Switches) -> io::Result<()> {
+    let mut link = Link::open(cache, node).await?;
     loop {
-        chunk.clear();
+        let mut sprung = None;
+        let springs = |request: &[u8]| {
+            sprung = switches.sprung_by(request);
+            sprung.is_some()
+        };
         // Replies flow only here, so none does while a request is trapped.
-        let count = tokio::select! {
-            ended = &mut replies => return ended.map(drop),
-            count = from_cache.read_buf(&mut chunk) => count?,
-        };
-        if count == 0 {
-            return Ok(());
-        }
-        let Some(trap) = switches.sprung_by(&chunk) else {
-            to_node.write_all(&chunk).await?;
-            continue;
-        };
+        let request = link.carry_until(springs, |_| false).await?;
+        let Some((request, trap)) = request.zip(sprung) else { return Ok(()) };
         switches.has_trapped.send_replace(true);
         if let Mode::Hold(_) = trap {
             switches.until(Mode::Open).await;
         }
-        to_node.write_all(&chunk).await?;
+        link.server.write_all(&request).await?;
         sleep(LINGER).await;
         if let Mode::LoseReply(_) = trap {
             switches.mode.send_replace(Mode::Cut);
@@ -138,6 +120,8 @@ async fn forward(mut cache: TcpStream, node: SocketAddr, switches: &Switches) ->
 
 #[cfg(test)]
 mod tests {
+    use tokio::io::AsyncReadExt;
+
     use super::*;
 
     /// Relays in a mode, and both ends of a connection through them that has carried a byte without the marker.

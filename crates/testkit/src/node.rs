@@ -1,12 +1,15 @@
-//! A node under test.
+//! A single node under test.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::process::{Child, Command, Stdio};
+use std::path::PathBuf;
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use slotcast_testkit::client::{Client, LIMIT, connect};
-use slotcast_testkit::ports::next_port;
+use crate::client::{Client, LIMIT, connect};
+use crate::poll;
+use crate::ports::next_port;
+use crate::server::Server;
 
 /// Whether a node listens. It answers once it listens on all its ports, and has forgotten this connection when that ends.
 fn answers(port: u16) -> bool {
@@ -16,22 +19,33 @@ fn answers(port: u16) -> bool {
 }
 
 /// Looks again and again, until it is as it should be.
-pub fn until(what: &str, mut is_so: impl FnMut() -> bool) {
-    let since = Instant::now();
-    while !is_so() {
-        assert!(since.elapsed() < LIMIT, "{what}");
-        std::thread::sleep(Duration::from_millis(20));
-    }
+#[track_caller]
+pub fn until(what: &str, is_so: impl FnMut() -> bool) {
+    poll::until(LIMIT, what, is_so);
 }
 
 /// The server under test: this build's, unless SLOTCAST_BINARY names another.
 pub fn binary() -> String {
-    std::env::var("SLOTCAST_BINARY").unwrap_or(env!("CARGO_BIN_EXE_slotcast").into())
+    std::env::var("SLOTCAST_BINARY")
+        .unwrap_or_else(|_| profile_folder().join("slotcast").display().to_string())
+}
+
+/// Where nodes keep their data: cargo's `CARGO_TARGET_TMPDIR`, which it does not tell a library.
+pub(crate) fn scratch() -> PathBuf {
+    profile_folder().with_file_name("tmp")
+}
+
+/// Cargo puts test programs into `deps` below this folder.
+fn profile_folder() -> PathBuf {
+    let program = std::env::current_exe().expect("the test program's path");
+    program.ancestors().nth(2).expect("a program below cargo's target folder").to_owned()
 }
 
 /// A running node, killed when dropped.
 pub struct Node {
-    pub child: Child,
+    /// Its process.
+    pub child: Server,
+    /// Where clients reach it.
     pub port: u16,
 }
 
@@ -48,12 +62,13 @@ impl Node {
             assert!(since.elapsed() < LIMIT, "the node does not start with {flags:?}");
             let port = next_port();
             let child = command()
-                .args(["--port", &port.to_string(), "--dir", env!("CARGO_TARGET_TMPDIR"), "--save", ""])
+                .args(["--port", &port.to_string(), "--save", "", "--dir"])
+                .arg(scratch())
                 .args(flags)
                 .stdout(Stdio::null())
                 .spawn()
                 .expect("the node starts");
-            let mut node = Node { child, port };
+            let mut node = Node { child: child.into(), port };
             // A node that finds its port taken ends; the next port may be free.
             while node.child.try_wait().expect("its state").is_none() {
                 if answers(port) {
@@ -65,6 +80,7 @@ impl Node {
         }
     }
 
+    /// A new connection.
     pub fn connect(&self) -> Client {
         connect(self.port)
     }
@@ -73,12 +89,5 @@ impl Node {
     pub fn resident(&self) -> usize {
         let statm = std::fs::read_to_string(format!("/proc/{}/statm", self.child.id())).expect("statm");
         statm.split(' ').nth(1).and_then(|pages| pages.parse::<usize>().ok()).expect("pages") * 4096
-    }
-}
-
-impl Drop for Node {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }

@@ -1,22 +1,34 @@
 //! Real nodes, three unless more are wanted, below a directory of their own, and requests to them.
 
 use std::collections::BTreeMap;
-use std::io::{BufRead, BufReader, Read, Write};
-use std::net::TcpStream;
+use std::io::{BufRead, BufReader, Write};
 use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
-use slotcast_testkit::client::connect;
-use slotcast_testkit::ports::ports;
+use nix::sys::signal::Signal;
 
+use crate::client::{Client, connect};
+use crate::node::{binary, scratch};
+use crate::poll;
+use crate::ports::ports;
+use crate::proxy::loopback;
+use crate::server::Server;
+
+/// Longest wait for anything.
 pub const LIMIT: Duration = Duration::from_secs(60);
+/// The usual number of nodes.
 pub const NODES: usize = 3;
+/// Longest wait for a reply on a connection of its own.
+const REPLY: Duration = Duration::from_secs(5);
 
 /// Nodes below a directory of their own, killed when dropped.
 pub struct Cluster {
+    /// Holds each node's directory, named by its number.
     pub dir: PathBuf,
+    /// By the nodes' numbers.
     pub ports: Vec<u16>,
+    /// What all nodes are run with.
     pub flags: Vec<String>,
     /// Further ones of a node, by its port.
     own_flags: fn(u16) -> Vec<String>,
@@ -30,14 +42,16 @@ pub struct Cluster {
     pub file: Option<&'static str>,
     /// So many of the first nodes are seeds.
     pub seeds: usize,
-    nodes: Vec<Option<Child>>,
+    nodes: Vec<Option<Server>>,
 }
 
 impl Cluster {
+    /// Three nodes that serve.
     pub fn start(name: &str, flags: &[&str]) -> Cluster {
         Cluster::of(NODES, name, flags)
     }
 
+    /// So many nodes that serve.
     pub fn of(nodes: usize, name: &str, flags: &[&str]) -> Cluster {
         Cluster::of_version(None, nodes, name, flags)
     }
@@ -57,6 +71,7 @@ impl Cluster {
         cluster
     }
 
+    /// Nodes that understand this format version at most.
     pub fn of_version(version: Option<u16>, nodes: usize, name: &str, flags: &[&str]) -> Cluster {
         Cluster::with(nodes, name, flags, |_| Vec::new(), version)
     }
@@ -99,10 +114,10 @@ impl Cluster {
         ports.sort_unstable();
         // Tests that run at once may have chosen one name, but never have one port.
         let folder = format!("restart-{name}-{}-{}", std::process::id(), ports[0]);
-        let dir = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(folder);
+        let dir = scratch().join(folder);
         let _ = std::fs::remove_dir_all(&dir);
         let flags = flags.iter().map(|flag| (*flag).to_owned()).collect();
-        let nodes: Vec<Option<Child>> = (0..nodes).map(|_| None).collect();
+        let nodes: Vec<Option<Server>> = (0..nodes).map(|_| None).collect();
         let (through, names) = Default::default();
         Cluster {
             dir,
@@ -131,6 +146,7 @@ impl Cluster {
         self.nodes.len() - 1
     }
 
+    /// Starts a node, and does not wait for it.
     pub fn run(&mut self, n: usize) {
         self.run_with(n, &[]);
     }
@@ -139,7 +155,6 @@ impl Cluster {
     pub fn run_with(&mut self, n: usize, flags: &[&str]) {
         let dir = self.dir.join(n.to_string());
         std::fs::create_dir_all(&dir).unwrap();
-        let log = std::fs::OpenOptions::new().create(true).append(true).open(dir.join("log")).unwrap();
         let host = |n| self.names.get(&n).map_or("127.0.0.1", String::as_str);
         let seeds = self.ports.iter().take(self.seeds).enumerate();
         let seeds = seeds.map(|(n, port)| format!("{}:{port}", host(n)));
@@ -154,34 +169,35 @@ impl Cluster {
             None => seeds.collect(),
         };
         let mut line = self.through.get(&n).cloned().unwrap_or_default();
-        line.push(std::env::var("SLOTCAST_BINARY").unwrap_or(env!("CARGO_BIN_EXE_slotcast").into()));
-        let child = Command::new(&line[0])
+        line.push(binary());
+        let mut command = Command::new(&line[0]);
+        command
             .args(&line[1..])
             .args(configured)
             // A test's load would leave each node on one thread.
             .args(["--io-threads-always-active", "yes"].iter().filter(|_| n == 1))
-            .args(["--port", &self.ports[n].to_string(), "--dir", &dir.to_string_lossy()])
+            .args(["--port", &self.ports[n].to_string()])
             .args(["--enable-debug-command", "local"])
             .args(&self.flags)
             .args(flags)
             .args((self.own_flags)(self.ports[n]))
-            .envs(self.version.map(|version| ("SLOTCAST_VERSION", version.to_string())))
-            .stdout(Stdio::from(log))
-            .spawn();
-        self.nodes[n] = Some(child.unwrap());
+            .envs(self.version.map(|version| ("SLOTCAST_VERSION", version.to_string())));
+        self.nodes[n] = Some(Server::start(&mut command, &dir, &dir.join("log")).unwrap());
     }
 
     /// SIGKILL.
     pub fn kill(&mut self, n: usize) {
-        end(&mut self.nodes[n].take().unwrap());
+        drop(self.nodes[n].take().unwrap());
     }
 
+    /// SIGTERM, and waits for a clean exit.
     pub fn stop(&mut self, n: usize) {
         let mut child = self.nodes[n].take().unwrap();
-        Command::new("kill").arg(child.id().to_string()).status().unwrap();
+        child.signal(Signal::SIGTERM);
         assert!(child.wait().unwrap().success(), "a node that is told to stop ends well");
     }
 
+    /// Of a node that runs.
     pub fn pid(&self, n: usize) -> u32 {
         self.nodes[n].as_ref().unwrap().id()
     }
@@ -194,8 +210,8 @@ impl Cluster {
 
     /// STOP or CONT. Returns from STOP when the node stands still.
     pub fn signal(&self, n: usize, signal: &str) {
-        let pid = self.nodes[n].as_ref().unwrap().id().to_string();
-        assert!(Command::new("kill").args(["-s", signal, &pid]).status().unwrap().success());
+        let pid = self.pid(n);
+        self.nodes[n].as_ref().unwrap().signal(format!("SIG{signal}").parse().unwrap());
         // `kill` only queues it: the node's threads go on serving until one of them has been scheduled to take it.
         let is_stopped = || std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap().contains(") T ");
         if signal == "STOP" {
@@ -205,29 +221,22 @@ impl Cluster {
 
     /// Waits until all nodes hold the same, as they do where each has a copy of every shard.
     pub fn has_equal_copies(&self) {
-        let begun = Instant::now();
-        loop {
-            let digests: Vec<_> =
-                self.ports.iter().map(|port| ask(*port, &["DEBUG", "DIGEST"]).unwrap()).collect();
-            if digests.iter().all(|digest| *digest == digests[0] && !digest.starts_with('-')) {
-                return;
-            }
-            assert!(begun.elapsed() < LIMIT, "copies differ: {digests:?}");
-            std::thread::sleep(Duration::from_millis(20));
-        }
+        let digests =
+            || Vec::from_iter(self.ports.iter().map(|port| ask(*port, &["DEBUG", "DIGEST"]).unwrap()));
+        poll::value(LIMIT, digests, |all| {
+            all.iter().all(|digest| *digest == all[0] && !digest.starts_with('-'))
+        });
     }
 
+    /// All that a node has logged, through its restarts.
     pub fn log(&self, n: usize) -> String {
         std::fs::read_to_string(self.dir.join(n.to_string()).join("log")).unwrap()
     }
 
+    /// Waits until a condition holds.
     #[track_caller]
     pub fn eventually(&self, what: &str, holds: impl Fn() -> bool) {
-        let begun = Instant::now();
-        while !holds() {
-            assert!(begun.elapsed() < LIMIT, "in vain: {what}");
-            std::thread::sleep(Duration::from_millis(20));
-        }
+        poll::until(LIMIT, what, holds);
     }
 
     /// Waits until a node's log has these words.
@@ -255,13 +264,12 @@ impl Cluster {
         }
     }
 
+    /// Waits until every node calls the cluster healthy, and a write succeeds.
     pub fn serves(&self) {
-        let begun = Instant::now();
         for port in &self.ports {
-            while !ask(*port, &["CLUSTER", "INFO"]).is_ok_and(|text| text.contains("cluster_state:ok")) {
-                assert!(begun.elapsed() < LIMIT, "the cluster does not serve\n{}", self.log(0));
-                std::thread::sleep(Duration::from_millis(20));
-            }
+            let is_ok =
+                || ask(*port, &["CLUSTER", "INFO"]).is_ok_and(|text| text.contains("cluster_state:ok"));
+            self.eventually("the cluster serves", is_ok);
         }
         self.ask(&["SET", "probe", "1"]);
     }
@@ -297,12 +305,14 @@ impl Cluster {
         self.eventually("the first node is the master", names_it);
     }
 
+    /// Sets numbered keys.
     pub fn write(&self, keys: std::ops::Range<usize>) {
         for n in keys {
             assert_eq!(self.ask(&["SET", &format!("key:{n}"), &format!("value {n}")]), "+OK");
         }
     }
 
+    /// Asserts that these keys are as [`Cluster::write`] has set them.
     #[track_caller]
     pub fn has(&self, keys: std::ops::Range<usize>) {
         for n in keys {
@@ -310,6 +320,7 @@ impl Cluster {
         }
     }
 
+    /// How many of a node's log segments and snapshots have this suffix.
     pub fn kept(&self, n: usize, suffix: &str) -> usize {
         let files =
             |folder: &str| std::fs::read_dir(self.dir.join(n.to_string()).join(folder)).into_iter().flatten();
@@ -321,18 +332,9 @@ impl Cluster {
     }
 }
 
-/// Kills a node, and removes the shared memory that libfaketime, if it ran with that, leaves behind.
-fn end(child: &mut Child) {
-    let _ = child.kill();
-    let _ = child.wait();
-    for name in ["faketime_shm", "sem.faketime_sem"] {
-        let _ = std::fs::remove_file(format!("/dev/shm/{name}_{}", child.id()));
-    }
-}
-
 impl Drop for Cluster {
     fn drop(&mut self) {
-        self.nodes.iter_mut().flatten().for_each(end);
+        self.nodes.clear();
         if std::thread::panicking() {
             (0..self.ports.len()).for_each(|n| eprintln!("node {n}:\n{}", self.log(n)));
         }
@@ -342,30 +344,22 @@ impl Drop for Cluster {
 
 /// One request on a connection of its own; a bulk string's text, or the first line of another reply.
 pub fn ask(port: u16, words: &[&str]) -> std::io::Result<String> {
-    let mut stream = TcpStream::connect(("127.0.0.1", port))?;
-    stream.set_read_timeout(Some(Duration::from_secs(5)))?;
-    let mut request = format!("*{}\r\n", words.len());
-    words.iter().for_each(|word| request += &format!("${}\r\n{word}\r\n", word.len()));
-    stream.write_all(request.as_bytes())?;
-    let (mut reader, mut line) = (BufReader::new(stream), String::new());
-    reader.read_line(&mut line)?;
-    let line = line.trim_end().to_owned();
-    let Some(length) = line.strip_prefix('$').and_then(|length| length.parse::<usize>().ok()) else {
-        return Ok(line);
-    };
-    let mut text = vec![0; length];
-    reader.read_exact(&mut text)?;
-    Ok(String::from_utf8_lossy(&text).into_owned())
+    let mut client = Client::open(loopback(port), REPLY)?;
+    client.request(words)?;
+    let line = client.line()?;
+    match line.strip_prefix('$').and_then(|length| length.parse().ok()) {
+        Some(length) => client.text(length),
+        None => Ok(line),
+    }
 }
 
-/// A connection that stays.
-pub struct Connection(BufReader<TcpStream>);
+/// A connection that stays, and whose replies are read line by line.
+pub struct Connection(Client);
 
 impl Connection {
+    /// To a loopback port.
     pub fn open(port: u16) -> Connection {
-        let stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
-        stream.set_read_timeout(Some(LIMIT)).unwrap();
-        Connection(BufReader::new(stream))
+        Connection(Client::open(loopback(port), LIMIT).unwrap())
     }
 
     /// The first line of the reply to an inline request.
@@ -374,22 +368,21 @@ impl Connection {
         self.line()
     }
 
+    /// Sends text as it is.
     pub fn send(&mut self, bytes: &str) {
-        self.0.get_mut().write_all(bytes.as_bytes()).unwrap();
+        self.0.send(bytes.as_bytes());
     }
 
+    /// The next line; empty once the node has closed the connection.
     pub fn line(&mut self) -> String {
-        let mut line = String::new();
-        self.0.read_line(&mut line).unwrap();
-        line.trim_end().to_owned()
+        self.0.line().unwrap()
     }
 }
 
 /// Nothing is left to be done, and all copies have the log. Health may remark that there are few of them, or on settings.
 pub fn is_arranged(port: u16) -> bool {
     let health = || -> std::io::Result<Vec<String>> {
-        let mut stream = TcpStream::connect(("127.0.0.1", port))?;
-        stream.set_read_timeout(Some(Duration::from_secs(5)))?;
+        let mut stream = Client::open(loopback(port), REPLY)?.stream;
         stream.write_all(b"CLUSTER HEALTH\r\nQUIT\r\n")?;
         BufReader::new(stream).lines().collect()
     };
