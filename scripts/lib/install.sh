@@ -1,0 +1,61 @@
+# shellcheck shell=bash
+# Installs what the gate needs, for scripts/test. What is not a package of the system goes below $TOOLS.
+
+NEXTEST=0.9.132 # as in .config/nextest.toml
+
+# Installs what the real clients' tests run with; on systems other than Debian, says what is missing.
+install() {
+    local missing=()
+    command -v make >/dev/null || missing+=(make) # jemalloc is built with it
+    command -v curl >/dev/null || missing+=(curl)
+    command -v openssl >/dev/null || missing+=(openssl)
+    command -v redis-cli >/dev/null || missing+=(redis-tools)
+    command -v redis-server >/dev/null || missing+=(redis-server)
+    command -v node >/dev/null || missing+=(nodejs)
+    command -v npm >/dev/null || missing+=(npm)
+    command -v faketime >/dev/null || missing+=(faketime) # wrong clocks
+    command -v chromium >/dev/null || missing+=(chromium)
+    command -v javac >/dev/null || missing+=(default-jdk-headless)
+    command -v mvn >/dev/null || missing+=(maven)
+    PATH=$PATH:/usr/sbin command -v haproxy >/dev/null || missing+=(haproxy)
+    python3 -c 'import ensurepip, venv' 2>/dev/null || missing+=(python3 python3-venv)
+    if ((${#missing[@]})); then
+        if [ "$(id -u)" != 0 ] || ! command -v apt-get >/dev/null; then
+            echo "missing: ${missing[*]}; install them, or run this as root on Debian"
+            return 1
+        fi
+        apt-get update -q && DEBIAN_FRONTEND=noninteractive apt-get install -y -q --no-install-recommends "${missing[@]}" || return 1
+    fi
+    cargo fmt --version >/dev/null 2>&1 && cargo clippy --version >/dev/null 2>&1 || rustup component add rustfmt clippy || return 1
+    command -v promtool >/dev/null || unpack_promtool || return 1
+    has_nextest || install_nextest || return 1
+    go -C tests/clients/table/go list -m >/dev/null 2>&1 || install_go # also if it is too old for that module
+}
+
+# Debian's Go is older than the Go clients require.
+install_go() {
+    command -v micromamba >/dev/null || { echo "missing: Go 1.26 or later; install it, or micromamba"; return 1; }
+    micromamba create -q -y -p "$TOOLS/conda-go" -c conda-forge 'go-nocgo>=1.26'
+}
+
+# Installing Debian's package would start a Prometheus, so only the tool is taken out of it. Later releases package it by itself.
+unpack_promtool() (
+    command -v apt-get >/dev/null || { echo "missing: promtool, which comes with Prometheus"; return 1; }
+    [ "$(id -u)" != 0 ] || apt-get update -q
+    mkdir -p "$TOOLS" && cd "$TOOLS" || return 1
+    apt-get download -q promtool 2>/dev/null || apt-get download -q prometheus || return 1
+    dpkg-deb --fsys-tarfile prom*.deb | tar -x -C "$TOOLS" --strip-components 3 ./usr/bin/promtool && rm prom*.deb
+)
+
+# Whether one is there that is new enough for the configuration.
+has_nextest() {
+    cargo nextest show-config version > /dev/null 2>&1
+}
+
+install_nextest() {
+    if command -v micromamba > /dev/null; then
+        micromamba create -q -y -p "$TOOLS/nextest" -c conda-forge "cargo-nextest=$NEXTEST"
+    else
+        cargo install --locked --debug --root "$TOOLS/nextest" --target-dir "$TOOLS/nextest/build" "cargo-nextest@$NEXTEST"
+    fi && ln -sf nextest/bin/cargo-nextest "$TOOLS/cargo-nextest"
+}
