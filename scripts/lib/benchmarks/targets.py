@@ -30,6 +30,8 @@ LAG_NOTED_S = 0.25
 COPIES = 3
 DEFAULT_BACKLOG_MIB = 10
 FORMED_WITHIN_S = 60
+# At the default pace, the gossip of a new Valkey Cluster would take up to ten seconds.
+FORMING_PING_MS = 100
 WHOLE_WITHIN_S = 900
 # The Sentinel port's place is claimed with a node's port, and no benchmark has both.
 METRICS_OFFSET = OFFSETS["sentinel-port"]
@@ -271,7 +273,9 @@ class Replicated(Target):
         super().__init__(f"{kind.name} cluster" if self.clustered else f"{kind.name} + 2 replicas", ports[:shards], servers)
         self.primary_of = {replica: ports[at % shards] for at, replica in enumerate(ports[shards:])}
         if self.clustered:
+            self.ping_every(FORMING_PING_MS)
             join_redis(servers, shards, hosts=hosts)
+            self.ping_every(0)
         else:
             for replica in self.primary_of:
                 ask(replica, "REPLICAOF", hosts[self.port], self.port)
@@ -281,6 +285,12 @@ class Replicated(Target):
     def peak_rss(self) -> int:
         """Of one copy of all keys, which is what a slotcast node holds: the mean of three machines with a process for each shard."""
         return sum(map(peak_rss, self.pids)) // COPIES
+
+    def ping_every(self, ms: int) -> None:
+        """0 is the default pace."""
+        with suppress(ReplyError):  # Redis 7.0 lacks the directive.
+            for server in self.servers:
+                server.call("CONFIG", "SET", "cluster-ping-interval", ms)
 
     def count_syncs(self) -> int:
         return self.counted("sync_full") + self.counted("sync_partial_ok")
