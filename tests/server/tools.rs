@@ -250,11 +250,61 @@ fn a_trial_cluster_comes_up_is_backed_up_and_goes_down() {
 }
 
 #[test]
+fn the_nodes_of_a_trial_cluster_are_stopped_restarted_added_and_removed() {
+    let in_a_row = || Some(ports(8)).filter(|ports| ports[7] == ports[0] + 7);
+    let base = std::iter::repeat_with(in_a_row).flatten().next().expect("ports")[0];
+    let trial = Trial(folder("trial-verbs"));
+    let cluster = |line: &str| run(&[vec!["cluster", "--dir", &trial.0], line.split(' ').collect()].concat());
+    let check = |line: &str, code: i32, text: &str| {
+        let (ended, said) = cluster(line);
+        assert!(ended == Some(code) && said.contains(text), "{line}: {ended:?}, {said}");
+    };
+    let shows =
+        |state: &str| cluster("status").1.lines().any(|row| row.starts_with("2  ") && row.contains(state));
+    let id = |number: u16| connect(base + number - 1).ask("CLUSTER MYID");
+    let file = |number: u16, end: &str| format!("{}/{}{end}", trial.0, base + number - 1);
+    check("kill 1", 1, "there is no cluster");
+    let further = format!("--standalone-port {} --sentinel-port 0 --metrics-port 0", base + 4);
+    check(&format!("up --base-port {base} {further} -- --hz 1{{node}}"), 0, "");
+    until("it is written", || connect(base + 4).ask("SET key value") == "OK");
+    check("kill 4", 1, "there is no node 4");
+    let before = id(2);
+    for (line, state) in [("pause 2", "paused"), ("resume 2", "running"), ("kill 2", "stopped")] {
+        check(line, 0, "");
+        until(state, || shows(state));
+    }
+    // As if the system had given the node's pid to this test.
+    fs::write(file(2, ".pid"), format!("{} 1\n", std::process::id())).unwrap();
+    check("kill 2", 1, "node 2 is not running");
+    check("logs 2", 0, &fs::read_to_string(file(2, ".log")).unwrap());
+    check("restart 2 -- --hz x", 1, "ended at its start");
+    check("restart 2", 0, "");
+
+    until("it is healthy", || cluster("status").0 == Some(0));
+    check("replace 2 --dry-run", 0, "an empty node");
+    assert_eq!(id(2), before);
+    check("add", 0, "");
+    check("remove 1 --dry-run", 0, &format!(":{base} leaves the cluster"));
+    check("remove 1", 0, "");
+    assert!(!fs::exists(file(1, "")).unwrap());
+    check("stop 2", 0, "");
+    assert!(shows("stopped"));
+    check("replace 2", 0, "");
+    assert_ne!(id(2), before);
+    assert!(connect(base + 1).ask("CONFIG GET hz").contains("12"), "node 2 keeps its number and flags");
+    until("it has the key and its port", || connect(base + 5).ask("GET key") == "\"value\"");
+
+    check("clean", 0, "");
+    assert!(TcpStream::connect(("127.0.0.1", base + 1)).is_err());
+    assert_eq!(fs::read_dir(&trial.0).unwrap().count(), 1, "only the log of the removed node stays");
+}
+
+#[test]
 fn completions_know_commands_and_directives() {
     for shell in ["bash", "zsh", "fish"] {
         let script = succeeds(&["completions", shell]);
         assert!(
-            ["restore", "all-users", "maxmemory-policy"].iter().all(|word| script.contains(word)),
+            ["restore", "all-users", "dry-run", "maxmemory-policy"].iter().all(|word| script.contains(word)),
             "{shell}"
         );
     }

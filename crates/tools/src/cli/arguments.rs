@@ -19,6 +19,7 @@ const CLUSTER_NOTES: &str = "\
 Examples:
   slotcast cluster up              Start three nodes with three shards
   slotcast cluster up --shards 1   The same with one shard, for programs written for a single Redis
+  slotcast cluster kill 1          Crash node 1; `restart 1` brings it back
   slotcast cluster down            Stop the nodes and keep their data
 
 Node N serves cluster clients at port 700N, plain clients at 710N, Sentinel clients at 720N,
@@ -195,9 +196,34 @@ fn follow() -> Command {
         ])
 }
 
+fn port(name: &'static str, help: &'static str) -> Arg {
+    option(name, "PORT", help).value_parser(value_parser!(u16))
+}
+
+fn path(name: &'static str, value: &'static str, help: &'static str) -> Arg {
+    option(name, value, help).value_parser(value_parser!(PathBuf))
+}
+
+/// A subcommand of `cluster` that starts nodes.
+fn starting(command: Command) -> Command {
+    command.args([
+        port("standalone-port", "Node 1's port for plain clients; 0: none [default: base port + 100]"),
+        port("sentinel-port", "Node 1's port for Sentinel clients; 0: none [default: base port + 200]"),
+        port("metrics-port", "Node 1's port for the console and metrics; 0: none [default: base port + 300]"),
+        port("tls-port", "Node 1's port for TLS; name the certificates among the flags [default: none]"),
+        switch("forget", "Do not reuse the options of the last start"),
+        path("config", "FILE", "A configuration file for all nodes"),
+        path("binary", "FILE", "Run the nodes with this program instead of this one"),
+        Arg::new("FLAGS").num_args(1..).last(true).help("Further flags for each node; {node} is its number"),
+    ])
+}
+
 fn cluster() -> Command {
-    let port = |name, help| option(name, "PORT", help).value_parser(value_parser!(u16));
-    let path = |name, value, help| option(name, value, help).value_parser(value_parser!(PathBuf));
+    let number = Arg::new("N").value_parser(value_parser!(i32)).allow_negative_numbers(true);
+    let number = number.help("The node's number, from 1");
+    let verb = |name: &'static str, about: &'static str| Command::new(name).about(about);
+    let on_node = |name, about| verb(name, about).arg(number.clone().required(true));
+    let dry_run = switch("dry-run", "Only print what would be done");
     let up =
         Command::new("up").about("Start the nodes that are not running, and wait until they serve").args([
             option("nodes", "COUNT", "Nodes of a new cluster [default: 3]")
@@ -208,24 +234,10 @@ fn cluster() -> Command {
                 "Shards of a new cluster; with 1, any keys can be used together [default: one per node]",
             )
             .value_parser(value_parser!(u16)),
-            port("standalone-port", "Node 1's port for plain clients; 0: none [default: base port + 100]"),
-            port("sentinel-port", "Node 1's port for Sentinel clients; 0: none [default: base port + 200]"),
-            port(
-                "metrics-port",
-                "Node 1's port for the console and metrics; 0: none [default: base port + 300]",
-            ),
-            port("tls-port", "Node 1's port for TLS; name the certificates among the flags [default: none]"),
-            switch("forget", "Do not reuse the options of the last `up`"),
-            path("config", "FILE", "A configuration file for all nodes"),
-            path("binary", "FILE", "Run the nodes with this program instead of this one"),
             switch("quiet", "Print nothing but errors"),
-            Arg::new("FLAGS")
-                .num_args(1..)
-                .last(true)
-                .help("Further flags for each node; {node} is its number"),
         ]);
     Command::new("cluster")
-        .about("Run a trial cluster on this machine: up, status, down")
+        .about("Run a trial cluster on this machine: up, status, kill, add, down and more")
         .after_help(CLUSTER_NOTES)
         .subcommand_required(true)
         .arg(
@@ -235,12 +247,23 @@ fn cluster() -> Command {
                 .global(true),
         )
         .arg(port("base-port", "Node 1's port; the others follow it [default: 7001]").global(true))
-        .subcommand(up.after_help(CLUSTER_NOTES))
-        .subcommand(
-            Command::new("status")
-                .about("Show the nodes and health; exit code 0: good, 1: degraded, 2: down"),
-        )
-        .subcommand(Command::new("down").about("Stop the nodes; their data stays in the folder"))
+        .subcommands([
+            starting(up).after_help(CLUSTER_NOTES),
+            verb("status", "Show the nodes and health; exit code 0: good, 1: degraded, 2: down"),
+            verb("stop", "Shut node N or all nodes down gracefully, and wait").arg(&number),
+            on_node("kill", "Kill a node, as in a crash"),
+            on_node("pause", "Freeze a node, as if it hung"),
+            on_node("resume", "Let a paused node go on"),
+            starting(on_node("restart", "Stop a node if it runs, start it, and wait until it serves")),
+            starting(on_node("replace", "Replace a node with an empty one, as if its disk were lost"))
+                .arg(&dry_run),
+            starting(verb("add", "Add a node, and wait until it has its replicas and slots")).arg(&dry_run),
+            on_node("remove", "Move all that a node has to the others, stop it and remove its data")
+                .arg(&dry_run),
+            on_node("logs", "Print a node's log").arg(switch("follow", "Keep printing new lines").short('f')),
+            verb("down", "Stop the nodes, by force if necessary; their data stays in the folder"),
+            verb("clean", "Stop the nodes, and remove their data and logs"),
+        ])
 }
 
 /// The server that a command names.

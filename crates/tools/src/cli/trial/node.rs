@@ -1,12 +1,11 @@
 //! One node of a trial cluster: its files, and its operating-system process.
 //!
-//! The files are those of `scripts/cluster`, whose further commands work on the same folder: `PORT/` is the node's `dir`, `PORT.log` its
-//! log, and `PORT.pid` has its pid and the time at which it started. A pid alone may be another program's by now.
+//! `PORT/` is the node's `dir`, `PORT.log` its log, and `PORT.pid` has its pid and the time at which it started. A pid alone
+//! may be another program's by now.
 
 use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom};
-use std::os::unix::ffi::OsStringExt;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -14,6 +13,7 @@ use std::time::SystemTime;
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use slotcast_base::platform::inspect;
 
 use crate::client::reply::printable;
 
@@ -44,46 +44,35 @@ pub fn known_ports(folder: &Path) -> Vec<u16> {
     ports
 }
 
-/// The state's letter and the start time from `/proc/PID/stat`; `None`: there is no such process, or it has ended.
-fn inspect(pid: i32) -> Option<(String, String)> {
-    let stat = fs::read(format!("/proc/{pid}/stat")).ok()?;
-    let stat = String::from_utf8_lossy(&stat);
-    let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_whitespace().collect();
-    let (state, birth) = (*fields.first()?, *fields.get(19)?);
-    // The first thread shows as ended while others still hold the ports and the lock on `dir`.
-    (state != "Z" || fields[17] != "1").then(|| (state.to_owned(), birth.to_owned()))
-}
-
 impl Node {
     /// Its pid, if the process that was started for it still lives.
     pub fn pid(&self) -> Option<i32> {
         let text = fs::read_to_string(self.dir.with_extension("pid")).ok()?;
         let (pid, birth) = text.trim().split_once(' ')?;
         let pid = pid.parse().ok().filter(|pid| *pid > 0)?;
-        (inspect(pid)?.1 == birth).then_some(pid)
+        (inspect(pid)?.birth == birth).then_some(pid)
     }
 
-    /// The arguments that it runs with, and when it was started.
-    pub fn launch(&self) -> Option<(Vec<OsString>, SystemTime)> {
-        let line = fs::read(format!("/proc/{}/cmdline", self.pid()?)).ok()?;
-        let words = line.strip_suffix(&[0])?.split(|byte| *byte == 0).skip(1);
-        let started = fs::metadata(self.dir.with_extension("pid")).ok()?.modified().ok()?;
-        Some((words.map(|word| OsString::from_vec(word.to_vec())).collect(), started))
+    /// When it was started, if it lives.
+    pub fn started(&self) -> Option<SystemTime> {
+        self.pid()?;
+        fs::metadata(self.dir.with_extension("pid")).ok()?.modified().ok()
     }
 
     /// `running`, `paused` or `stopped`.
     pub fn state(&self) -> &'static str {
         match self.pid().and_then(inspect) {
             None => "stopped",
-            Some((state, _)) if state == "T" => "paused",
+            Some(process) if process.is_paused => "paused",
             Some(_) => "running",
         }
     }
 
     /// Sends it a signal, if it lives.
-    pub fn signal(&self, signal: Signal) {
-        if let Some(pid) = self.pid().map(Pid::from_raw) {
-            let _ = kill(pid, signal); // it may end at this moment; callers wait for the effect
+    pub fn signal(&self, signal: Signal) -> Result<(), String> {
+        match self.pid().map(|pid| kill(Pid::from_raw(pid), signal)) {
+            None | Some(Ok(()) | Err(nix::Error::ESRCH)) => Ok(()), // it may end at this moment
+            Some(Err(error)) => Err(format!("node {} cannot be sent {signal}: {error}", self.number)),
         }
     }
 
@@ -94,7 +83,7 @@ impl Node {
         let mut command = Command::new(program);
         command.args(arguments).stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).process_group(0);
         let mut child = command.spawn()?;
-        let birth = inspect(child.id() as i32).map(|(_, birth)| birth).unwrap_or_default();
+        let birth = inspect(child.id() as i32).map(|process| process.birth).unwrap_or_default();
         if let Err(error) = fs::write(self.dir.with_extension("pid"), format!("{} {birth}\n", child.id())) {
             // Nobody could stop it later.
             child.kill()?;

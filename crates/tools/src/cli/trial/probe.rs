@@ -1,7 +1,8 @@
 //! Questions to the nodes of a trial cluster.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use redis_protocol::resp2::types::OwnedFrame;
 use slotcast_wire::slot::slot_of;
 
 use crate::cli::trial::node::Node;
@@ -14,6 +15,20 @@ use crate::client::target::{Address, Credentials, Target};
 
 /// The longest wait for a node on this machine; one that hangs must not hold up the questions to the others.
 const PATIENCE: Duration = Duration::from_secs(2);
+/// The pause between two checks of a condition.
+pub const POLL: Duration = Duration::from_millis(50);
+
+/// Polls a condition; returns whether it came true in time.
+pub fn wait_until(patience: Duration, mut is_so: impl FnMut() -> bool) -> bool {
+    let since = Instant::now();
+    while !is_so() {
+        if since.elapsed() > patience {
+            return false;
+        }
+        std::thread::sleep(POLL);
+    }
+    true
+}
 
 /// Knows how to log in.
 pub struct Probe(Target);
@@ -34,10 +49,28 @@ impl Probe {
         Connection::open(&self.address(node.port), &self.0, PATIENCE)
     }
 
+    /// Sends one request, on a connection of its own.
+    pub fn ask(&self, node: &Node, request: &[&str]) -> Result<OwnedFrame, ServerError> {
+        self.connect(node)?.command(request)
+    }
+
+    /// Sends a request whose reply is an array of strings.
+    pub fn lines(&self, node: &Node, request: &[&str]) -> Result<Vec<String>, ServerError> {
+        Ok(elements(&self.ask(node, request)?).iter().map(|line| printable(bytes(line))).collect())
+    }
+
+    /// The id under which `member` lists `node`; `None`: it has left the cluster.
+    pub fn id_of(&self, node: &Node, member: &Node) -> Result<Option<String>, ServerError> {
+        let reply = self.ask(member, &["CLUSTER", "NODES"])?;
+        let listing = String::from_utf8_lossy(bytes(&reply));
+        let line = listing.lines().find(|line| line.contains(&format!(":{}@", node.port)));
+        Ok(line.and_then(|line| line.split(' ').next()).map(String::from))
+    }
+
     /// A directive's value in a running node; `None`: it is empty or 0, or the node does not say.
     pub fn setting(&self, node: &Node, name: &str) -> Option<String> {
-        let reply = self.connect(node).ok()?.command(&["CONFIG", "GET", name]).ok()?;
-        Some(printable(bytes(elements(&reply).get(1)?))).filter(|value| !value.is_empty() && value != "0")
+        let reply = self.lines(node, &["CONFIG", "GET", name]).ok()?;
+        reply.into_iter().nth(1).filter(|value| !value.is_empty() && value != "0")
     }
 
     /// `Ok`: the node sees a leader for every slot.
@@ -53,7 +86,7 @@ impl Probe {
 
     /// `Ok`: keys of different shards can be written where this node sends a client.
     pub fn takes_writes(&self, node: &Node, keys: usize) -> Result<(), ServerError> {
-        let slots = slot_map(&self.connect(node)?.command(&["CLUSTER", "SLOTS"])?, &self.address(node.port));
+        let slots = slot_map(&self.ask(node, &["CLUSTER", "SLOTS"])?, &self.address(node.port));
         for key in (0..keys).map(|tag| format!("slotcast:up:{tag}")) {
             let master =
                 slots[usize::from(slot_of(key.as_bytes()))].as_ref().ok_or("not all slots are served")?;
