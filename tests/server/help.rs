@@ -7,7 +7,8 @@ fn the_full_help_begins_with_the_short_one() {
     let short = succeeds(&["-h"]);
     let full = succeeds(&["--help"]);
     assert!(full.starts_with(&short), "{full}");
-    // scripts/cluster looks for these two texts.
+    // scripts/cluster looks for these three texts.
+    assert!(succeeds(&["cluster", "help", "kill"]).contains("cluster kill"));
     assert!(short.contains("slotcast cluster "), "{short}");
     assert!(full.contains("--standalone-port") && !short.contains("--standalone-port"));
     assert_eq!(succeeds(&["help"]), short);
