@@ -289,6 +289,8 @@ fn the_nodes_of_a_trial_cluster_are_stopped_restarted_added_and_removed() {
     assert!(!fs::exists(file(1, "")).unwrap());
     check("stop 2", 0, "");
     assert!(shows("stopped"));
+    check("replace 2 -- --hz x", 1, "has kept its data");
+    assert!(fs::exists(file(2, "/wal")).unwrap());
     check("replace 2", 0, "");
     assert_ne!(id(2), before);
     assert!(connect(base + 1).ask("CONFIG GET hz").contains("12"), "node 2 keeps its number and flags");
@@ -297,6 +299,9 @@ fn the_nodes_of_a_trial_cluster_are_stopped_restarted_added_and_removed() {
     check("clean", 0, "");
     assert!(TcpStream::connect(("127.0.0.1", base + 1)).is_err());
     assert_eq!(fs::read_dir(&trial.0).unwrap().count(), 1, "only the log of the removed node stays");
+    fs::create_dir_all(file(1, "/photos")).unwrap();
+    check("clean", 1, "cannot be removed");
+    assert!(fs::exists(file(1, "/photos")).unwrap());
 }
 
 #[test]

@@ -70,9 +70,14 @@ pub fn replace(node: &Node, nodes: &[Node], launcher: &Launcher, is_dry: bool) -
         return Ok(0);
     }
     vacate(node)?;
+    launcher
+        .check(node, nodes)
+        .map_err(|why| format!("{why}; node {number} is stopped, and has kept its data"))?;
     // Health alone may date from before the stop.
     let serves_without_it = |other: &Node| {
-        health(&[other], probe).exit_code() != DOWN && probe.takes_writes(other, 2 * nodes.len()).is_ok()
+        health(&[other], probe).exit_code() != DOWN
+            && probe.does_without(other, node)
+            && probe.takes_writes(other, 2 * nodes.len()).is_ok()
     };
     if !wait_until(STOP_TIMEOUT, || running(nodes).into_iter().any(serves_without_it)) {
         return Err(format!(

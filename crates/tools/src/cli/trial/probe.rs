@@ -84,6 +84,14 @@ impl Probe {
         }
     }
 
+    /// Whether `member` names other masters than `node` for all slots. It cannot if that node has a shard's only replica.
+    pub fn does_without(&self, member: &Node, node: &Node) -> bool {
+        self.ask(member, &["CLUSTER", "SLOTS"]).is_ok_and(|reply| {
+            let slots = slot_map(&reply, &self.address(member.port));
+            slots.iter().all(|master| master.as_ref().is_some_and(|master| master.port != node.port))
+        })
+    }
+
     /// `Ok`: keys of different shards can be written where this node sends a client.
     pub fn takes_writes(&self, node: &Node, keys: usize) -> Result<(), ServerError> {
         let slots = slot_map(&self.ask(node, &["CLUSTER", "SLOTS"])?, &self.address(node.port));

@@ -2,7 +2,7 @@
 
 use std::ffi::OsString;
 use std::path::PathBuf;
-use std::process::Child;
+use std::process::{Child, Command};
 use std::slice;
 use std::time::{Duration, Instant};
 
@@ -50,7 +50,7 @@ impl Launcher {
                 started.push((*node, self.spawn(node, arguments)?));
             }
             await_serving(nodes, &mut started, &self.probe)?;
-            if idle.is_empty() { Ok(()) } else { self.keep_plan(nodes) }
+            if idle.is_empty() { Ok(()) } else { keep_plan(&self.plan, nodes) }
         })();
         if served.is_err() {
             for (_, child) in &mut started {
@@ -78,20 +78,33 @@ impl Launcher {
     pub fn start(&self, node: &Node, nodes: &[Node]) -> Result<(), String> {
         let child = self.spawn(node, &self.plan.arguments(node, nodes)?)?;
         await_serving(slice::from_ref(node), &mut [(node, child)], &self.probe)?;
-        self.keep_plan(nodes)
+        // The options of `scripts/cluster` count only for this start.
+        if is_scripted() { keep_plan(&Plan::recall(nodes), nodes) } else { keep_plan(&self.plan, nodes) }
+    }
+
+    /// Finds what would keep a stopped node from starting: a port that is taken, a missing program or a bad flag.
+    pub fn check(&self, node: &Node, nodes: &[Node]) -> Result<(), String> {
+        let arguments = self.plan.arguments(node, nodes)?;
+        let checked = Command::new(&self.program).arg("--check-config").args(arguments).output();
+        let checked = checked.map_err(|error| format!("{}: {error}", self.program.display()))?;
+        if checked.status.success() {
+            Ok(())
+        } else {
+            Err(String::from_utf8_lossy(&checked.stderr).trim().to_owned())
+        }
     }
 
     fn spawn(&self, node: &Node, arguments: &[OsString]) -> Result<Child, String> {
         let child = node.start(&self.program, arguments);
         child.map_err(|error| format!("node {} cannot be started: {error}", node.number))
     }
+}
 
-    /// Called once the nodes serve, so that only flags that have worked are used again.
-    fn keep_plan(&self, nodes: &[Node]) -> Result<(), String> {
-        let keep =
-            |node: &Node| self.plan.keep(node).map_err(|error| format!("{}: {error}", node.dir.display()));
-        nodes.iter().try_for_each(keep)
-    }
+/// Called once the nodes serve, so that only flags that have worked are used again.
+fn keep_plan(plan: &Plan, nodes: &[Node]) -> Result<(), String> {
+    nodes
+        .iter()
+        .try_for_each(|node| plan.keep(node).map_err(|error| format!("{}: {error}", node.dir.display())))
 }
 
 /// Stops a node and waits for its ports, which a process may hold until the disk has taken its last writes.

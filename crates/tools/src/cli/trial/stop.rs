@@ -50,7 +50,10 @@ pub fn clean(folder: &Path, nodes: &[Node]) -> Result<(), String> {
 /// Removes a stopped node's `dir`, and the files beside it that have these extensions.
 pub fn remove_files(node: &Node, extensions: &[&str]) -> Result<(), String> {
     let failed = |path: &Path, error| format!("{} cannot be removed: {error}", path.display());
-    fs::remove_dir_all(&node.dir).map_err(|error| failed(&node.dir, error))?;
+    // A user's folder may have a number for its name, and a log beside it.
+    let is_a_nodes = node.dir.join("node-id").exists() || node.dir.with_extension("pid").exists();
+    let removed = if is_a_nodes { fs::remove_dir_all(&node.dir) } else { fs::remove_dir(&node.dir) };
+    removed.map_err(|error| failed(&node.dir, error))?;
     for path in extensions.iter().map(|extension| node.dir.with_extension(extension)) {
         match fs::remove_file(&path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(failed(&path, error)),
