@@ -66,13 +66,15 @@ pub fn vitals() -> Vitals {
     let memory = read("/proc/meminfo").unwrap_or_default();
     let stat = read("/proc/self/stat").unwrap_or_default();
     let release = read("/proc/sys/kernel/osrelease").unwrap_or_default();
+    // Programs expect every field of INFO on Linux, also where a sandbox hides parts of /proc.
+    let size = |text: &str, name| Some(kilobytes(text, name).unwrap_or(0));
     Vitals {
-        resident: kilobytes(&status, "VmRSS:"),
-        resident_files: kilobytes(&status, "RssFile:"),
-        resident_peak: kilobytes(&status, "VmHWM:"),
-        cpu_user: seconds(&stat, USER_TICKS),
-        cpu_system: seconds(&stat, SYSTEM_TICKS),
-        machine_memory: kilobytes(&memory, "MemTotal:"),
+        resident: size(&status, "VmRSS:"),
+        resident_files: size(&status, "RssFile:"),
+        resident_peak: size(&status, "VmHWM:"),
+        cpu_user: seconds(&stat, USER_TICKS).or(Some(0.0)),
+        cpu_system: seconds(&stat, SYSTEM_TICKS).or(Some(0.0)),
+        machine_memory: size(&memory, "MemTotal:"),
         os: format!("Linux {} {}", release.trim(), std::env::consts::ARCH),
     }
 }

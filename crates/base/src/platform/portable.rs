@@ -23,8 +23,9 @@ pub const MAX_OPEN_FILES: u64 = 10_240;
 /// A wall clock that gains no more than this between two readings only runs at another rate. No suspension is so short.
 const MAX_DRIFT: Duration = Duration::from_millis(2);
 
-/// A wall clock that was set back may hide a suspension, so that counts as one of this length: enough to end all leases.
-const SET_BACK: Duration = Duration::from_millis(10);
+/// A wall clock that was set back may hide a suspension, so that counts as one of this length: enough to end all leases,
+/// the fence's too.
+const SET_BACK: Duration = Duration::from_secs(1);
 
 /// The wall clock, read between two readings of the monotonic clock, since the thread may be held up at any point.
 #[derive(Clone, Copy)]
