@@ -24,6 +24,11 @@ queue() {
     { printf '%q ' run_step "$@"; echo; } >> "$scratch/lane.$2"
 }
 
+# hold LANE OTHER: the lane's further steps wait until the other lane has ended.
+hold() {
+    printf 'while [ -e %q ]; do sleep 1; done\n' "$scratch/lane.$2" >> "$scratch/lane.$1"
+}
+
 # Runs the lanes side by side, and each one's steps in turn. Returns when all have ended; fails if any step so far has.
 run_lanes() {
     local lane log pid pids=
@@ -33,7 +38,7 @@ run_lanes() {
         sync # Else the nodes' first disk writes wait for all that a build has left.
         set -m # Each lane gets a process group, which can be ended whole.
         for lane in "$@"; do
-            (eval "$(cat "$lane")") < /dev/null &
+            (trap 'rm "$lane"' EXIT; (eval "$(cat "$lane")")) < /dev/null &
             pids+=" $!"
             echo $! >> "$scratch/groups"
         done
@@ -44,7 +49,7 @@ run_lanes() {
         while read -r log; do cat "$log"; done < "$scratch/unshown"
         : > "$scratch/unshown"
         : > "$scratch/groups"
-        rm "$@"
+        rm -f "$@"
     fi
     [ ! -s "$scratch/failures" ]
 }

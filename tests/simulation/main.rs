@@ -105,7 +105,7 @@ fn what_must_hold_holds_for_every_seed() {
     let first = number("SIMULATION_FROM").unwrap_or(1);
     let asked = number("SIMULATION_SEEDS");
     let seeds = first..first + asked.unwrap_or(SEEDS);
-    let third = seeds.clone().take(asked.unwrap_or(SEEDS).div_ceil(3) as usize);
+    let third = (first.div_ceil(3).max(1)..).take(asked.unwrap_or(SEEDS).div_ceil(3) as usize);
     let special = third.flat_map(|seed| [FILL_SEEDS + seed, GIVEN_UP_SEEDS + seed]);
     let seeds: BTreeSet<u64> = seeds.chain(special).chain(LAYOUTS).chain([FULL_DISK]).collect();
     let is_tested_beside = |seed: &u64| asked.is_none() && REPLAYED.contains(seed);
