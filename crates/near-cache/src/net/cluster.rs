@@ -101,7 +101,7 @@ impl Cluster {
     pub async fn request(&self, slot: u16, kind: Kind, words: &[&[u8]]) -> Outcome {
         let ticket = self.gate.ticket(slot, || {
             let key = words.iter().skip(1).copied().find(|word| slot_of(word) == slot);
-            request(&[b"GET", key.unwrap_or_default()])
+            request(&[&b"GET"[..], key.unwrap_or_default()])
         });
         let outcome = self.attempts(slot, kind, words).await;
         ticket.end(&outcome);

@@ -185,7 +185,7 @@ impl Fetching {
                 Coming::Here(read) => Ok(read),
                 Coming::Away(Place::Join(join), missed, fallback) => Err((Some(join), missed, fallback)),
                 Coming::Away(Place::Lead(lead), missed, fallback) => {
-                    requests.push((slot_of(lead.key()), request(&[b"GET", &lead.key()[..]])));
+                    requests.push((slot_of(lead.key()), request(&[&b"GET"[..], &lead.key()[..]])));
                     let was_deferred = self.is_deferred(lead.key());
                     leads.push(Some((at, lead, missed, was_deferred, fallback)));
                     Ok((None, Some(missed)))

@@ -121,57 +121,54 @@ impl Inside {
         }
         // First, since it may wait.
         let is_admitted = self.admits(&message, from).await;
-        let answer = match self.is_stopped() {
-            true => Answer::Refused("the member has stopped".into()),
-            false if self.log.has_failed() => Answer::Refused("this node's disk has failed".into()),
-            false if matches!(message, Message::Transfer(_)) && !self.log.takes_entries() => {
+        let answer = match message {
+            _ if self.is_stopped() => Answer::Refused("the member has stopped".into()),
+            _ if self.log.has_failed() => Answer::Refused("this node's disk has failed".into()),
+            Message::Transfer(_) if !self.log.takes_entries() => {
                 Answer::Refused("this node cannot lead: its disk takes nothing".into())
             }
-            false if matches!(message, Message::Transfer(_)) && self.outside.progress.is_vacant() => {
+            Message::Transfer(_) if self.outside.progress.is_vacant() => {
                 Answer::Refused("this member cannot lead: it waits for a snapshot".into())
             }
-            false if !is_admitted => {
+            _ if !is_admitted => {
                 Answer::Refused("this member's log may lack its end: it takes no part in that".into())
             }
-            false if message.leader().is_some_and(|leader| !self.descends(leader, from)) => {
+            _ if message.leader().is_some_and(|leader| !self.descends(leader, from)) => {
                 Answer::Refused("it is not known yet whether this leader has what is committed here".into())
             }
-            false if self.differs_from(&message) => {
+            _ if self.differs_from(&message) => {
                 Answer::Refused("this leader lacks what is committed here: this member stops".into())
             }
-            false
-                if let Message::Vote(request) | Message::PreVote(request) = &message
-                    && asks_for_end(request) =>
-            {
+            Message::Vote(ref request) | Message::PreVote(ref request) if asks_for_end(request) => {
                 Box::pin(self.tell_end(message)).await
             }
             // So a round of an election lasts for as long as its syncs do, whichever disk is slow.
-            false if matches!(message, Message::PreVote(_)) && !self.log.pending.has_kept(None) => {
+            Message::PreVote(_) if !self.log.pending.has_kept(None) => {
                 Answer::Refused("this member's last vote still waits for the disk".into())
             }
-            false if let Message::Fetch(after) = message => Box::pin(self.answer_fetch(after)).await,
-            false if let Message::Continues(id) = message => {
+            Message::Fetch(after) => Box::pin(self.answer_fetch(after)).await,
+            Message::Continues(id) => {
                 match if self.leads() { Box::pin(self.continues(id)).await } else { None } {
                     Some(continues) => Answer::Continues(continues),
                     None => Answer::Refused("this member does not lead".into()),
                 }
             }
-            false if matches!(message, Message::LastChange) => {
+            Message::LastChange => {
                 Answer::LastChange(*self.raft.metrics().borrow_watched().membership_config.log_id())
             }
-            false if let Message::Flush(index) = message => {
+            Message::Flush(index) => {
                 match Box::pin(timeout(FLUSH_TIMEOUT, self.log.is_on_disk(index))).await {
                     Ok(true) => Answer::Accepted,
                     _ => Answer::Refused("that is not on this disk".into()),
                 }
             }
-            false if let Message::Leave(member) = message => match Box::pin(self.spares(member)).await {
+            Message::Leave(member) => match Box::pin(self.spares(member)).await {
                 true => Answer::Accepted,
                 false => Answer::Refused("the others lack some of the log".into()),
             },
             // Without tokio's budget: a message must reach openraft's queue at the first poll, so that those of
             // one stream keep their order.
-            false => tokio::task::unconstrained(self.inbox.answer(self.receiver(), message)).await,
+            _ => tokio::task::unconstrained(self.inbox.answer(self.receiver(), message)).await,
         };
         wire::encode_answer(&answer)
     }

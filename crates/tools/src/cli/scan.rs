@@ -175,7 +175,7 @@ fn copy(node: &mut Connection, keys: &[&[u8]], output: &mut Output) -> Result<()
     }
     // A Redis that refuses writes for lack of memory refuses all transactions too.
     for key in refused_as_full {
-        let replies = [node.command(&[b"DUMP", key])?, node.command(&[b"PEXPIRETIME", key])?];
+        let replies = [node.command(&[&b"DUMP"[..], key])?, node.command(&[&b"PEXPIRETIME"[..], key])?];
         put_key(key, &replies, output)?;
     }
     Ok(())

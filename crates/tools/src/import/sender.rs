@@ -148,9 +148,9 @@ impl<'a> Sender<'a> {
     /// Whether a key has the value of this RESTORE, whose first reply was lost.
     fn has_arrived(&mut self, request: &Request<usize>) -> Result<bool, String> {
         let words = request.words.as_args();
-        let dumped = self
-            .nodes
-            .at_slot(request.database, slot_of(words.at(1)), |node| node.attempt(&[b"DUMP", words.at(1)]));
+        let dumped = self.nodes.at_slot(request.database, slot_of(words.at(1)), |node| {
+            node.attempt(&[&b"DUMP"[..], words.at(1)])
+        });
         match dumped {
             Err(Failure::Passing(why)) => Err(why.into()),
             dumped => Ok(dumped.is_ok_and(|payload| bytes(&payload) == words.at(3))),

@@ -154,7 +154,7 @@ impl IntoRedis {
     }
 
     fn read_mark(&mut self) -> Result<Vec<u8>, Failure> {
-        let reply = self.nodes.at_slot(0, slot_of(MARK_KEY), |node| node.attempt(&[b"GET", MARK_KEY]));
+        let reply = self.nodes.at_slot(0, slot_of(MARK_KEY), |node| node.attempt(&[&b"GET"[..], MARK_KEY]));
         Ok(bytes(&reply.map_err(of_target)?).to_vec())
     }
 

@@ -24,7 +24,7 @@ struct Head {
 impl Head {
     fn ask(node: &mut Connection, key: &[u8]) -> Result<Self, Failure> {
         // Any replica serves the log. A read of a key is answered only by one that has all acknowledged writes.
-        node.attempt(&[b"EXISTS", &key[LOG_PREFIX.len()..]])?;
+        node.attempt(&[&b"EXISTS"[..], &key[LOG_PREFIX.len()..]])?;
         let reply = node.attempt(&[&b"XINFO"[..], b"STREAM", key, b"FULL"])?;
         let value = |name: &str| {
             let pair = elements(&reply).chunks_exact(2).find(|pair| bytes(&pair[0]) == name.as_bytes());

@@ -125,7 +125,7 @@ impl Sampler<'_> {
 
     /// 1 if the key has a deadline, and 0 if not. Where the source does not tell, the share of such keys in its database.
     fn chance_of_deadline(&mut self, key: &Listed) -> Result<f64, String> {
-        match self.connection(key.master, key.database)?.attempt(&[b"PEXPIRETIME", &*key.name]) {
+        match self.connection(key.master, key.database)?.attempt(&[&b"PEXPIRETIME"[..], &*key.name]) {
             Ok(OwnedFrame::Integer(-1)) => Ok(0.0),
             Ok(OwnedFrame::Integer(0..)) => Ok(1.0),
             Ok(_) | Err(Failure::Lasting(_)) => Ok(key.volatile_share),
@@ -180,14 +180,14 @@ impl Sampler<'_> {
         }
         let node = self.connection(key.master, key.database)?;
         // Another module need not tell the size of its values.
-        let kind = printable(bytes(&node.command(&[b"TYPE", &*key.name])?));
+        let kind = printable(bytes(&node.command(&[&b"TYPE"[..], &*key.name])?));
         if !TYPES.contains(&&*kind) {
             return Ok(None);
         }
         // An element that the listed size has missed may be huge.
-        let exact = size(&node.command(&[b"MEMORY", &b"USAGE"[..], &key.name, b"SAMPLES", b"0"])?);
+        let exact = size(&node.command(&[&b"MEMORY"[..], b"USAGE", &key.name, b"SAMPLES", b"0"])?);
         let Some(exact @ ..=MAX_VALUE_BYTES) = exact else { return Ok(None) };
-        let payload = node.command(&[b"DUMP", &*key.name])?;
+        let payload = node.command(&[&b"DUMP"[..], &*key.name])?;
         let expires_at = expires.then_some(1);
         let record = match restore(bytes(&payload), NEWEST) {
             Ok(Value::Bytes(value)) => Record::inline(&key.name, &value, expires_at),
