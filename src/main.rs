@@ -86,7 +86,7 @@ fn run(config: Config) -> ExitCode {
         Err(error) => return ended(Err(format!("cannot start a thread: {error}"))),
     };
     if config.startup.disable_thp
-        && let Err(error) = nix::sys::prctl::set_thp_disable(true)
+        && let Err(error) = slotcast_base::platform::disable_huge_pages()
     {
         tracing::warn!(%error, "the system's huge pages stay on");
     }

@@ -8,6 +8,10 @@ const SOURCE: &str = "src/bad_disk.c";
 
 fn main() {
     println!("cargo::rerun-if-changed={SOURCE}");
+    // The library wraps calls that only Linux has.
+    if env::var("CARGO_CFG_TARGET_OS").is_ok_and(|system| system != "linux") {
+        return;
+    }
     let folder = env::var_os("OUT_DIR").expect("Cargo sets OUT_DIR");
     let status = Command::new("cc")
         .args(["-shared", "-fPIC", "-O1", "-Wall", "-U_FORTIFY_SOURCE", SOURCE, "-ldl", "-o"])

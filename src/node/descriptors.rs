@@ -1,6 +1,7 @@
 //! The limit of open files: raised as far as it may be, and shared out so that clients cannot take what the log and the bus need.
 
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
+use slotcast_base::platform;
 use slotcast_config::Config;
 use slotcast_config::setting::Startup;
 use tracing::warn;
@@ -36,7 +37,7 @@ pub fn share_out(config: &Config) {
 /// The limit, once it is as high as it may be.
 fn raise() -> usize {
     let Ok((soft, hard)) = getrlimit(Resource::RLIMIT_NOFILE) else { return usize::MAX };
-    let wanted = hard.min(MOST);
+    let wanted = hard.min(MOST).min(platform::MAX_OPEN_FILES);
     let is_raised = soft < wanted && setrlimit(Resource::RLIMIT_NOFILE, wanted, hard).is_ok();
     usize::try_from(if is_raised { wanted } else { soft }).unwrap_or(usize::MAX)
 }

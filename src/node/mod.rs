@@ -46,6 +46,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use slotcast_base::id::NodeId;
 use slotcast_base::metrics::Metrics;
+use slotcast_base::platform;
 use slotcast_cluster::Cluster;
 use slotcast_config::Config;
 use slotcast_event_loop::class::Class;
@@ -53,7 +54,6 @@ use slotcast_event_loop::{spawn, spawn_boxed};
 use slotcast_net::tls::certificates::Certificates;
 use slotcast_raft::workers::Workers;
 use slotcast_session::context::Context;
-use slotcast_session::info::vitals::Vitals;
 use slotcast_session::renames;
 use slotcast_session::shared::clients::Clients;
 use slotcast_session::shared::saves::Saves;
@@ -164,8 +164,8 @@ impl Node {
 
 /// Counters that know how much memory the process takes without keys.
 fn first_metrics() -> Arc<Metrics> {
-    let (metrics, vitals) = (Arc::new(Metrics::default()), Vitals::read());
-    metrics.startup_memory.store(vitals.resident.saturating_sub(vitals.resident_files), Relaxed);
+    let metrics = Arc::new(Metrics::default());
+    metrics.startup_memory.store(platform::vitals().anonymous().unwrap_or(0), Relaxed);
     metrics
 }
 

@@ -7,9 +7,9 @@ use std::fmt::Display;
 use std::str::FromStr;
 use std::time::Duration;
 
+use slotcast_base::platform;
 use slotcast_net::tls::ClientAuth;
 
-use crate::machine;
 use crate::network::{self, Bind, EndpointType, PortMapping};
 use crate::notify::NotifyEvents;
 use crate::renames::Renames;
@@ -110,7 +110,7 @@ impl<S> Field<S> {
             }
             Field::Bytes(lens, from, to) => *lens(settings) = in_range(bytes(word)?.into(), from, to)?,
             Field::Portion(lens) => *lens(settings) = portion(word)?,
-            Field::Memory(lens) => *lens(settings) = memory(word, machine::memory)?,
+            Field::Memory(lens) => *lens(settings) = memory(word, platform::memory_limit)?,
             Field::BytesOrAuto(lens, to) => *lens(settings) = bytes_or_auto(word, to)?,
             Field::Seconds(lens, from, to) => {
                 *lens(settings) = Duration::from_secs(in_range(integer(word)?, from, to)?);

@@ -20,7 +20,6 @@ mod field;
 mod file;
 pub mod flags;
 mod loading;
-pub mod machine;
 pub mod network;
 pub mod notify;
 pub mod renames;

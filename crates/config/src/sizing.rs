@@ -2,7 +2,8 @@
 
 use std::sync::LazyLock;
 
-use crate::machine;
+use slotcast_base::platform;
+
 use crate::setting::{Durability, EvictionPolicy, Live, Startup};
 
 /// An import may pass a cache's `maxmemory` by this much. A record can be one size class of the allocator larger than in Redis,
@@ -46,7 +47,7 @@ pub fn volume_for(keys: u64) -> u64 {
 
 /// The bytes of keys that this node's machine or container bears; `None` where the system does not say.
 pub fn machine_limit(startup: &Startup) -> Option<u64> {
-    static MEMORY: LazyLock<Option<u64>> = LazyLock::new(machine::memory);
+    static MEMORY: LazyLock<Option<u64>> = LazyLock::new(platform::memory_limit);
     let sizing = match startup.durability {
         _ if !startup.cluster_enabled => Sizing::SINGLE,
         Durability::Memory => Sizing::DISKLESS,

@@ -12,8 +12,8 @@ use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 
 use async_task::Runnable;
-use nix::unistd::{Pid, gettid};
 use parking_lot::{Mutex, MutexGuard};
+use slotcast_base::platform;
 use tokio::runtime::{Builder, Runtime};
 
 use crate::class::Class;
@@ -50,8 +50,8 @@ pub struct Locked {
     poller: Option<Waker>,
     /// The threads that exist, by number.
     started: BTreeMap<usize, Thread>,
-    /// The system's ids of the last threads with these numbers.
-    pub ids: BTreeMap<usize, Pid>,
+    /// The system's ids of the last threads with these numbers, where it has such ids.
+    pub ids: BTreeMap<usize, i32>,
     /// The watchdog, while it waits for the loop to be used.
     pub resting: Option<Thread>,
 }
@@ -128,7 +128,9 @@ impl Shared {
 
     /// A thread's life.
     fn work(self: Arc<Self>, number: usize) {
-        self.state.lock().ids.insert(number, gettid());
+        if let Some(id) = platform::thread_id() {
+            self.state.lock().ids.insert(number, id);
+        }
         let control = Stage::named("control");
         let poller = Stage::named("poller");
         let mut metered = (Instant::now(), Duration::ZERO);

@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use nix::unistd::Pid;
 use parking_lot::MutexGuard;
+use slotcast_base::platform;
 use tracing::warn;
 
 use crate::state::STALL;
@@ -63,9 +63,8 @@ fn count_computing(state: &mut MutexGuard<'_, Locked>) {
     }
 }
 
-/// Processor time would not tell: a thread gets none while it waits for a core either. Where `/proc` cannot be read it counts as
+/// Processor time would not tell: a thread gets none while it waits for a core either. Where the system does not say, it counts as
 /// waiting, or two clients at a lock would stop all others.
-fn is_waiting(thread: Pid) -> bool {
-    let stat = std::fs::read_to_string(format!("/proc/self/task/{thread}/stat")).unwrap_or_default();
-    stat.rsplit_once(") ").is_none_or(|(_, state)| state.starts_with(['S', 'D']))
+fn is_waiting(thread: i32) -> bool {
+    platform::is_thread_waiting(thread).unwrap_or(true)
 }

@@ -50,6 +50,10 @@ fn timers_and_all_classes_go_on_beside_blocked_tasks_also_after_a_rest() {
 
 #[test]
 fn clients_that_compute_get_few_threads() {
+    if slotcast_base::platform::thread_id().is_none() {
+        println!("SKIPPED clients that compute: this system does not tell them from clients that wait");
+        return;
+    }
     let event_loop = start(1);
     let stop = Arc::new(AtomicBool::new(false));
     let begun = Arc::new(AtomicUsize::new(0));

@@ -128,6 +128,7 @@ fn allocated(path: &Path) -> u64 {
 }
 
 #[cfg(test)]
+#[cfg(target_os = "linux")]
 mod tests {
     use std::process::{Command, Stdio};
     use std::time::Instant;

@@ -8,6 +8,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use nix::sys::statvfs::statvfs;
+use slotcast_base::platform;
 use tokio::time::sleep;
 
 use crate::cluster::Cluster;
@@ -72,7 +73,7 @@ async fn bounded(node: &Node) -> Result<u64, String> {
         let (log, snapshots) = (bytes(&node.dir.join("wal")), bytes(&node.dir.join("snapshots")));
         let disk = statvfs(&node.dir).map_err(|error| format!("{}: {error}", node.dir.display()))?;
         // The node may have asked when its log was short.
-        let most = bound(snapshots, disk.blocks_available() * disk.fragment_size() + log);
+        let most = bound(snapshots, platform::free_bytes(&disk) + log);
         longest = longest.max(log);
         if log <= most {
             return Ok(longest);

@@ -5,14 +5,11 @@
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Write};
-use std::os::fd::AsRawFd;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::sync_channel;
 use std::thread;
 use std::time::{Duration, Instant};
-
-use nix::libc;
 
 /// The device's name.
 pub const DEVICE: &str = "detour";
@@ -72,7 +69,17 @@ fn open() -> io::Result<File> {
     OpenOptions::new().read(true).write(true).open(TUN)
 }
 
+#[cfg(not(target_os = "linux"))]
+fn attach(_file: &File) -> io::Result<()> {
+    Err(io::ErrorKind::Unsupported.into())
+}
+
+#[cfg(target_os = "linux")]
 fn attach(file: &File) -> io::Result<()> {
+    use std::os::fd::AsRawFd;
+
+    use nix::libc;
+
     // A `struct ifreq`: the name, ended by a zero, and behind it the flags.
     let mut request = [0_u8; size_of::<libc::ifreq>()];
     request[..DEVICE.len()].copy_from_slice(DEVICE.as_bytes());

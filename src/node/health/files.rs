@@ -9,6 +9,7 @@ use nix::errno::Errno;
 use nix::fcntl::{AT_FDCWD, AtFlags};
 use nix::sys::statvfs::statvfs;
 use nix::unistd::{AccessFlags, faccessat};
+use slotcast_base::platform;
 use slotcast_cluster::standing::Inspector;
 use slotcast_session::context::Context;
 use slotcast_topology::health::impact::Impact;
@@ -91,7 +92,7 @@ impl FileCheck {
         }
         let keeps_keys = !needed.is_empty() && context.keeps_nothing().is_none();
         let room = if keeps_keys { statvfs(Path::new(&startup.dir)).ok() } else { None };
-        let free = room.map(|room| room.blocks_available().saturating_mul(room.fragment_size()));
+        let free = room.map(|room| platform::free_bytes(&room));
         FileReading { busy_since: None, free, findings }
     }
 

@@ -4,8 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use slotcast_base::platform;
 use slotcast_base::version;
-use slotcast_config::{Config, machine};
+use slotcast_config::Config;
 use slotcast_topology::health::report::Report;
 use slotcast_topology::health::settings::size;
 use slotcast_topology::memory_settings::{Limit, MemorySettings, in_force, inherit};
@@ -31,7 +32,7 @@ pub async fn reconcile(server: Arc<Server>, peers: Arc<Peers>) -> Option<()> {
     while context.users.table().is_behind && !has_leader(&*context.view()?) {
         sleep(GLANCE).await;
     }
-    let room = machine::memory().map_or(u64::MAX, |bytes| bytes / 100 * ROOM_PERCENT);
+    let room = platform::memory_limit().map_or(u64::MAX, |bytes| bytes / 100 * ROOM_PERCENT);
     settle(&server, &peers, room).await?;
     server.budget.is_provisional.store(false, Relaxed);
     server.budget.changed.notify_one();
@@ -63,7 +64,7 @@ async fn settle(server: &Server, peers: &Peers, room: u64) -> Option<()> {
         let (own, reports) = (peers.own(), peers.ask(&view).await);
         let (others, nodes) = (settings(&reports), view.topology.nodes.len());
         let (mut wanted, needed) = (inherit(&configured, &others, nodes), needed(&view, &own, &reports));
-        if wanted.bytes != u64::MAX && machine::memory().is_some_and(|all| wanted.bytes > all) {
+        if wanted.bytes != u64::MAX && platform::memory_limit().is_some_and(|all| wanted.bytes > all) {
             wanted.bytes = wanted.bytes.min(room.max(configured.bytes));
         }
         let running = in_force(&wanted, &others, nodes, (needed.unwrap_or(u64::MAX), room));

@@ -10,10 +10,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nix::errno::Errno;
-#[cfg(target_os = "linux")]
-use nix::fcntl::{FallocateFlags, PosixFadviseAdvice, fallocate, posix_fadvise};
 use nix::sys::statvfs::statvfs;
-use slotcast_base::durable;
+use slotcast_base::{durable, platform};
 use tokio::task::spawn_blocking;
 
 use crate::wal::speed::Speed;
@@ -216,9 +214,10 @@ impl Disk for Directory {
 
     fn volume(&self) -> Option<Volume> {
         let room = statvfs(&self.path).ok().filter(|room| room.blocks() > 0)?;
-        let bytes = |blocks: u64| blocks.saturating_mul(room.fragment_size()).min(MAX_VOLUME);
+        let size = platform::total_bytes(&room).min(MAX_VOLUME);
+        let free = platform::free_bytes(&room).min(MAX_VOLUME);
         let device = self.file.metadata().ok()?.dev();
-        Some(Volume { device, size: bytes(room.blocks()), free: bytes(room.blocks_available()) })
+        Some(Volume { device, size, free })
     }
 
     fn allocated(&self) -> io::Result<Vec<(String, u64)>> {
@@ -244,19 +243,11 @@ impl DiskFile for File {
         self.write_all_at(bytes, at)
     }
 
-    #[cfg(target_os = "linux")]
     fn take_room(&self, bytes: Range<u64>) -> io::Result<()> {
-        let offset = |at| i64::try_from(at).map_err(io::Error::other);
-        let (start, end) = (offset(bytes.start)?, offset(bytes.end)?);
-        match fallocate(self, FallocateFlags::FALLOC_FL_KEEP_SIZE, start, end - start) {
-            Err(Errno::EOPNOTSUPP | Errno::ENOSYS) => Ok(()),
-            done => Ok(done?),
+        match platform::preallocate(self, bytes) {
+            Err(error) if error.kind() == io::ErrorKind::Unsupported => Ok(()),
+            done => done,
         }
-    }
-
-    #[cfg(not(target_os = "linux"))]
-    fn take_room(&self, _bytes: Range<u64>) -> io::Result<()> {
-        Ok(())
     }
 
     fn truncate(&self, length: u64) -> io::Result<()> {
@@ -267,9 +258,7 @@ impl DiskFile for File {
         self.sync_data()
     }
 
-    #[cfg(target_os = "linux")]
     fn uncache(&self) {
-        // Advice: nothing depends on it.
-        let _ = posix_fadvise(self, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED);
+        platform::uncache(self);
     }
 }

@@ -5,7 +5,7 @@
 //! all they may have lost (`recovery::doubt`): they could elect a leader that lacks what was committed. The same holds after a
 //! disk error, whether the machine has died or not.
 
-use std::fs;
+use slotcast_base::platform;
 
 /// The machine's boot: another one means that the page cache is gone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -14,9 +14,7 @@ pub struct Boot(pub u128);
 impl Boot {
     /// The present one; `None` where the system does not tell.
     pub fn present() -> Option<Boot> {
-        let text = fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
-        let digits: String = text.trim().chars().filter(|c| *c != '-').collect();
-        u128::from_str_radix(&digits, 16).ok().filter(|boot| *boot != 0).map(Boot)
+        platform::boot_id().map(Boot)
     }
 }
 

@@ -108,16 +108,17 @@ fn counters(name: &'static str, help: &'static str, figures: Vec<(Vec<Label>, f6
 
 #[rustfmt::skip] // a row reads as a row
 fn node(facts: &Facts) -> Vec<Family> {
-    let (vitals, mode) = (&facts.vitals, |mode: &str| vec![("mode", mode.to_owned())]);
+    let modes = [("user", facts.vitals.cpu_user), ("system", facts.vitals.cpu_system)];
+    let cpu = modes.into_iter().filter_map(|(mode, seconds)| Some((vec![("mode", mode.to_owned())], seconds?)));
+    let resident = facts.vitals.resident.map(|bytes| (Vec::new(), bytes as f64));
     let chores = facts.chores.iter().map(|(chore, time)| (vec![("task", (*chore).to_owned())], time.as_secs_f64()));
     let parts = facts.memory_parts.iter().map(|part| (vec![("part", part.label.to_owned())], part.bytes as f64));
     vec![
         gauges("build_info", "Which slotcast this is.", vec![(vec![("version", VERSION.to_owned())], 1.0)]),
         gauge("uptime_seconds", "Since the node started.", facts.uptime_seconds as f64),
-        counters("cpu_seconds", "Processor time of the process.",
-            vec![(mode("user"), vitals.cpu_user), (mode("system"), vitals.cpu_system)]),
+        counters("cpu_seconds", "Processor time of the process.", cpu.collect()),
         counters("background_cpu_seconds", "The part of it for snapshots, defragmentation and sharing access times.", chores.collect()),
-        gauge("resident_memory_bytes", "Memory of the process.", vitals.resident as f64),
+        gauges("resident_memory_bytes", "Memory of the process.", Vec::from_iter(resident)),
         gauges("accounted_memory_bytes", "What it is taken by.", parts.collect()),
     ]
 }

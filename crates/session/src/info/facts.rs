@@ -5,6 +5,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use slotcast_base::metrics::calls::Sums;
+use slotcast_base::platform;
+use slotcast_base::platform::figures::Vitals;
 use slotcast_config::setting::{Choice, Live, Startup};
 use slotcast_config::sizing;
 use slotcast_keyspace::journal::queue::Sizes;
@@ -16,7 +18,6 @@ use crate::cluster::naming::Naming;
 use crate::context::Context;
 use crate::entry::names;
 use crate::info::memory::{Part, Scripts, parts, ratio};
-use crate::info::vitals::Vitals;
 use crate::pubsub::registry::Kind;
 use crate::shared::allocator::Allocator;
 use crate::shared::clients::Profile;
@@ -122,7 +123,7 @@ impl Facts {
             region: context.config.startup.cluster_region.clone(),
             zone: live.announce.zone(),
             waits: context.view().and_then(|view| view.waits.clone()),
-            vitals: Vitals::read(),
+            vitals: platform::vitals(),
             run_id: context.run_id.to_string(),
             port,
             now_micros,

@@ -6,10 +6,10 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use hashbrown::{HashMap, HashSet};
+use slotcast_base::platform::figures::Vitals;
 use slotcast_keyspace::Keyspace;
 
 use crate::context::Context;
-use crate::info::vitals::Vitals;
 use crate::shared::allocator::Allocator;
 
 /// One part.
@@ -38,7 +38,7 @@ pub fn parts(context: &Context, vitals: &Vitals, Allocator { allocated, active, 
     let invalidations = context.rings.sizes().iter().sum::<usize>() as u64;
     let part = |field, statistic, label, bytes| Part { field, statistic, label, bytes, is_overhead: true };
     let other = |field, statistic, label, bytes| Part { field, statistic, label, bytes, is_overhead: false };
-    vec![
+    let mut parts = vec![
         other("used_memory_dataset", "dataset.bytes", "keys", context.used_memory()),
         part("mem_slot_tables", "overhead.slot-tables", "slot_tables", each(&|_| Keyspace::fixed_memory())),
         part("mem_expiry_index", "overhead.expiry-index", "expiry_index", each(&|keyspace| keyspace.deadlines.memory())),
@@ -51,9 +51,12 @@ pub fn parts(context: &Context, vitals: &Vitals, Allocator { allocated, active, 
         part("mem_clients_normal", "clients.normal", "clients", context.clients.held()),
         other("allocator_frag_bytes", "allocator-fragmentation.bytes", "allocator_gaps", active.saturating_sub(allocated)),
         other("allocator_rss_bytes", "allocator-rss.bytes", "allocator_reserve", resident.saturating_sub(active)),
-        part("used_memory_startup", "startup.allocated", "startup", context.metrics.startup_memory.load(Relaxed)),
-        other("mem_code", "code.bytes", "code", vitals.resident_files),
-    ]
+    ];
+    if let Some(files) = vitals.resident_files {
+        parts.push(part("used_memory_startup", "startup.allocated", "startup", context.metrics.startup_memory.load(Relaxed)));
+        parts.push(other("mem_code", "code.bytes", "code", files));
+    }
+    parts
 }
 
 /// One size by another, which may be zero.

@@ -7,7 +7,6 @@ mod facts;
 mod memory;
 mod sections;
 pub(crate) mod statistics;
-pub mod vitals;
 
 use slotcast_command::error::CommandError;
 use slotcast_command::spec::Flags;

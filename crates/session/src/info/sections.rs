@@ -1,6 +1,8 @@
 //! INFO's sections: names as Redis has them, because dashboards and clients read them.
 
 use slotcast_base::metrics::calls::Sums;
+use slotcast_base::platform;
+use slotcast_base::platform::figures::Vitals;
 
 use crate::info::facts::Facts;
 use crate::info::memory::ratio;
@@ -33,8 +35,15 @@ pub const SECTIONS: &[(&str, Lines)] = &[
 /// Those with a line a command, which are shown only if they are asked for.
 pub const BY_COMMAND: &[&str] = &["Commandstats", "Latencystats"];
 
+/// A line `"name" if figure: value` is left out if that `Option` is `None`. Its value sees the figure unwrapped.
 macro_rules! lines {
-    ($($name:literal: $value:expr),* $(,)?) => { vec![$(($name.to_owned(), $value.to_string())),*] };
+    ($($name:literal $(if $figure:ident)?: $value:expr),* $(,)?) => {{
+        let mut lines = Vec::new();
+        $($(if let Some($figure) = $figure)? {
+            lines.push(($name.to_owned(), $value.to_string()));
+        })*
+        lines
+    }};
 }
 
 fn server(facts: &Facts) -> Vec<(String, String)> {
@@ -45,7 +54,7 @@ fn server(facts: &Facts) -> Vec<(String, String)> {
         "redis_mode": if facts.clustered { "cluster" } else { "standalone" },
         "os": facts.vitals.os,
         "arch_bits": usize::BITS,
-        "multiplexing_api": "epoll",
+        "multiplexing_api": platform::POLLER,
         "process_id": std::process::id(),
         "run_id": facts.run_id,
         "tcp_port": facts.port,
@@ -71,7 +80,8 @@ fn clients(facts: &Facts) -> Vec<(String, String)> {
 }
 
 fn memory(facts: &Facts) -> Vec<(String, String)> {
-    let (used, resident) = (facts.memory, facts.vitals.resident);
+    let used = facts.memory;
+    let Vitals { resident, resident_peak, machine_memory, .. } = facts.vitals;
     let (Allocator { allocated, active, resident: held }, scripts) = (facts.allocator, facts.scripts);
     let mut lines = lines! {
         "used_memory": used,
@@ -82,11 +92,11 @@ fn memory(facts: &Facts) -> Vec<(String, String)> {
         "used_memory_accounted": facts.memory_parts.iter().map(|part| part.bytes).sum::<u64>(),
         "used_memory_overhead": facts.overhead(),
         "used_memory_dataset_perc": format!("{:.2}%", facts.dataset_percentage()),
-        "used_memory_rss": resident,
-        "used_memory_rss_human": human(resident),
-        "used_memory_rss_peak": facts.vitals.resident_peak,
-        "total_system_memory": facts.vitals.machine_memory,
-        "total_system_memory_human": human(facts.vitals.machine_memory),
+        "used_memory_rss" if resident: resident,
+        "used_memory_rss_human" if resident: human(resident),
+        "used_memory_rss_peak" if resident_peak: resident_peak,
+        "total_system_memory" if machine_memory: machine_memory,
+        "total_system_memory_human" if machine_memory: human(machine_memory),
         "used_memory_scripts_eval": scripts.script_bytes,
         "number_of_cached_scripts": scripts.scripts,
         "number_of_functions": scripts.functions,
@@ -104,10 +114,10 @@ fn memory(facts: &Facts) -> Vec<(String, String)> {
         "allocator_resident": held,
         "allocator_frag_ratio": format!("{:.2}", ratio(active, allocated)),
         "allocator_rss_ratio": format!("{:.2}", ratio(held, active)),
-        "rss_overhead_ratio": format!("{:.2}", ratio(resident, held)),
-        "rss_overhead_bytes": resident as i64 - held as i64,
-        "mem_fragmentation_ratio": format!("{:.2}", ratio(resident, used)),
-        "mem_fragmentation_bytes": resident.saturating_sub(used),
+        "rss_overhead_ratio" if resident: format!("{:.2}", ratio(resident, held)),
+        "rss_overhead_bytes" if resident: resident as i64 - held as i64,
+        "mem_fragmentation_ratio" if resident: format!("{:.2}", ratio(resident, used)),
+        "mem_fragmentation_bytes" if resident: resident.saturating_sub(used),
         // No client is a replica.
         "mem_clients_slaves": 0,
         "mem_aof_buffer": facts.journal_buffer(),
@@ -245,9 +255,10 @@ fn modules(_: &Facts) -> Vec<(String, String)> {
 }
 
 fn cpu(facts: &Facts) -> Vec<(String, String)> {
+    let Vitals { cpu_system, cpu_user, .. } = facts.vitals;
     let mut lines = lines! {
-        "used_cpu_sys": format!("{:.6}", facts.vitals.cpu_system),
-        "used_cpu_user": format!("{:.6}", facts.vitals.cpu_user),
+        "used_cpu_sys" if cpu_system: format!("{cpu_system:.6}"),
+        "used_cpu_user" if cpu_user: format!("{cpu_user:.6}"),
     };
     for (chore, time) in &facts.chores {
         lines.push((format!("used_cpu_{chore}"), format!("{:.6}", time.as_secs_f64())));

@@ -69,7 +69,6 @@ fn integers(facts: &Facts, keys: u64) -> Vec<(&'static str, i64)> {
         ("keys.count", keys),
         ("keys.bytes-per-key", facts.memory / keys.max(1)),
         ("accounted.bytes", facts.memory_parts.iter().map(|part| part.bytes).sum()),
-        ("resident.bytes", resident),
     ];
     let parts = facts.memory_parts.iter().map(|part| (part.statistic, part.bytes));
     let further = [
@@ -82,21 +81,29 @@ fn integers(facts: &Facts, keys: u64) -> Vec<(&'static str, i64)> {
         ("allocator.allocated", allocated),
         ("allocator.active", active),
         ("allocator.resident", held),
-        ("fragmentation.bytes", resident.saturating_sub(facts.memory)),
     ];
-    let sizes = sizes.into_iter().chain(parts).chain(further).map(|(name, bytes)| (name, bytes as i64));
-    sizes.chain([("rss-overhead.bytes", resident as i64 - held as i64)]).collect()
+    let sizes =
+        sizes.into_iter().chain(resident.map(|bytes| ("resident.bytes", bytes))).chain(parts).chain(further);
+    let mut integers = Vec::from_iter(sizes.map(|(name, bytes)| (name, bytes as i64)));
+    if let Some(resident) = resident {
+        integers.push(("fragmentation.bytes", resident.saturating_sub(facts.memory) as i64));
+        integers.push(("rss-overhead.bytes", resident as i64 - held as i64));
+    }
+    integers
 }
 
-fn ratios(facts: &Facts) -> [(&'static str, f64); 6] {
+fn ratios(facts: &Facts) -> Vec<(&'static str, f64)> {
     let (Allocator { allocated, active, resident: held }, resident) =
         (facts.allocator, facts.vitals.resident);
-    [
+    let mut ratios = vec![
         ("dataset.percentage", facts.dataset_percentage()),
         ("peak.percentage", 100.0 * ratio(facts.memory, facts.memory_peak)),
         ("allocator-fragmentation.ratio", ratio(active, allocated)),
         ("allocator-rss.ratio", ratio(held, active)),
-        ("rss-overhead.ratio", ratio(resident, held)),
-        ("fragmentation", ratio(resident, facts.memory)),
-    ]
+    ];
+    if let Some(resident) = resident {
+        ratios.push(("rss-overhead.ratio", ratio(resident, held)));
+        ratios.push(("fragmentation", ratio(resident, facts.memory)));
+    }
+    ratios
 }

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
+use slotcast_base::platform;
 
 use crate::cli::outlook::{Outlook, STRICT};
 use crate::cli::output::say;
@@ -52,8 +53,9 @@ impl Follow {
     /// Returns the exit code.
     pub fn run(&self) -> Result<u8, String> {
         // Each master takes several connections, and by PSYNC one more for each shard.
-        let _ = getrlimit(Resource::RLIMIT_NOFILE)
-            .and_then(|(_, hard)| setrlimit(Resource::RLIMIT_NOFILE, hard, hard));
+        let _ = getrlimit(Resource::RLIMIT_NOFILE).and_then(|(soft, hard)| {
+            setrlimit(Resource::RLIMIT_NOFILE, hard.min(platform::MAX_OPEN_FILES).max(soft), hard)
+        });
         if self.action == Action::Verify {
             let is_same = compare::verify(self.source()?.nodes()?, self.target_nodes()?, &|line| say(line))?;
             return Ok(u8::from(!is_same));

@@ -6,6 +6,7 @@ use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::PathBuf;
 
 use nix::sys::statvfs::fstatvfs;
+use slotcast_base::platform;
 
 /// The file grows while so many times its length are free: the logs need the disk more.
 const FREE_FACTOR: u64 = 3;
@@ -56,9 +57,7 @@ impl Spool {
             }
         };
         let disk = fstatvfs(&*file)?;
-        if u128::from(disk.blocks_available()) * u128::from(disk.fragment_size())
-            < u128::from(MIN_FREE + FREE_FACTOR * self.written)
-        {
+        if platform::free_bytes(&disk) < MIN_FREE + FREE_FACTOR * self.written {
             return Err(io::ErrorKind::StorageFull.into());
         }
         file.write_all_at(bytes, self.written)?;

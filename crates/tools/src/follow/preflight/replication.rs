@@ -6,6 +6,7 @@ use indicatif::HumanBytes;
 use nix::sys::statvfs::statvfs;
 use nix::unistd::{AccessFlags, access};
 use redis_protocol::resp2::types::OwnedFrame;
+use slotcast_base::platform;
 
 use crate::client::connection::{Connection, PATIENCE};
 use crate::client::reply::{bytes, elements, number};
@@ -115,12 +116,7 @@ pub fn check_slots(master: &mut Server, findings: &mut Findings) {
 pub fn check_spool(folder: &Path, dataset: u64, findings: &mut Findings) {
     // The dot makes a plain file fail too.
     match access(&folder.join("."), AccessFlags::W_OK).and_then(|()| statvfs(folder)) {
-        Ok(disk) => judge_spool(
-            folder,
-            disk.blocks_available().saturating_mul(disk.fragment_size()),
-            dataset,
-            findings,
-        ),
+        Ok(disk) => judge_spool(folder, platform::free_bytes(&disk), dataset, findings),
         Err(error) => {
             let cause = format!("the spool cannot be written to {} ({})", folder.display(), error.desc());
             findings.refuse(&cause, "name another folder with --spool-dir");

@@ -6,9 +6,9 @@ use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
 use std::time::Duration;
 
-use nix::fcntl::{FallocateFlags, fallocate};
 use nix::sys::statvfs::fstatvfs;
 use parking_lot::{Condvar, Mutex};
+use slotcast_base::platform;
 
 /// Unread bytes at which a spool is full.
 const MAX_BYTES: u64 = 64 << 30;
@@ -46,8 +46,7 @@ impl Spool {
     pub fn is_full(&self) -> bool {
         let extent = self.extent.lock();
         let unread = extent.written - extent.read;
-        let room =
-            || fstatvfs(&self.file).map(|disk| disk.blocks_available().saturating_mul(disk.fragment_size()));
+        let room = || fstatvfs(&self.file).map(|disk| platform::free_bytes(&disk));
         unread >= MAX_BYTES || (unread >= STEP && room().is_ok_and(|room| room < DISK_RESERVE))
     }
 
@@ -91,8 +90,7 @@ impl Spool {
         let length = (extent.read - extent.freed) / STEP * STEP;
         if length > 0 {
             // A file system without holes gets its room back only when the reader catches up.
-            let hole = FallocateFlags::FALLOC_FL_PUNCH_HOLE | FallocateFlags::FALLOC_FL_KEEP_SIZE;
-            let _ = fallocate(&self.file, hole, extent.freed as i64, length as i64);
+            let _ = platform::punch_hole(&self.file, extent.freed..extent.freed + length);
             extent.freed += length;
         }
         Ok(())
