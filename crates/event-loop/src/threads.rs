@@ -51,7 +51,7 @@ pub struct Locked {
     /// The threads that exist, by number.
     started: BTreeMap<usize, Thread>,
     /// The system's ids of the last threads with these numbers, where it has such ids.
-    pub ids: BTreeMap<usize, i32>,
+    pub ids: BTreeMap<usize, Option<i32>>,
     /// The watchdog, while it waits for the loop to be used.
     pub resting: Option<Thread>,
 }
@@ -128,9 +128,7 @@ impl Shared {
 
     /// A thread's life.
     fn work(self: Arc<Self>, number: usize) {
-        if let Some(id) = platform::thread_id() {
-            self.state.lock().ids.insert(number, id);
-        }
+        self.state.lock().ids.insert(number, platform::thread_id());
         let control = Stage::named("control");
         let poller = Stage::named("poller");
         let mut metered = (Instant::now(), Duration::ZERO);

@@ -65,6 +65,6 @@ fn count_computing(state: &mut MutexGuard<'_, Locked>) {
 
 /// Processor time would not tell: a thread gets none while it waits for a core either. Where the system does not say, it counts as
 /// waiting, or two clients at a lock would stop all others.
-fn is_waiting(thread: i32) -> bool {
-    platform::is_thread_waiting(thread).unwrap_or(true)
+fn is_waiting(thread: Option<i32>) -> bool {
+    thread.and_then(platform::is_thread_waiting).unwrap_or(true)
 }
