@@ -85,6 +85,27 @@ const BARE_RENAMES: &[(&str, &str)] = &[
     ("crates/verify/src/node.rs", "self.clock()"),
 ];
 
+/// The only folder of the server that may name what only Linux has, or ask which system it is built for.
+const PLATFORM: &str = "crates/base/src/platform/";
+
+/// Signs of that. `scripts/other-builds macos` finds the calls that are missing here, but cannot find paths.
+const LINUX_ONLY: &[&str] = &[
+    "\"/proc",
+    "\"/sys",
+    "/dev/shm",
+    "target_os",
+    "\"portable\"",
+    "os::linux",
+    "libc::",
+    "CLOCK_BOOTTIME",
+    "gettid",
+    "prctl",
+    "fallocate",
+    "fadvise",
+    "epoll",
+    "blocks_available",
+];
+
 const LONGEST_FILE: usize = 700;
 const LONGEST_FUNCTION: usize = 70;
 
@@ -287,11 +308,15 @@ fn files_form_no_circles_but_the_named_ones() {
 }
 
 fn foreign_names(source: &Source) -> Vec<String> {
+    let is_portable = source.is_of_the_server() && !source.path.starts_with(PLATFORM);
     let knows_sockets = SOCKET_FOLDERS.iter().any(|folder| source.path.starts_with(folder));
     let mut findings = Vec::new();
     for (number, line) in source.statements() {
         if line.contains("tokio::net") && source.is_of_the_server() && !knows_sockets {
             findings.push(source.finding(number, format!("tokio::net is for {SOCKET_FOLDERS:?}")));
+        }
+        if is_portable && let Some(name) = LINUX_ONLY.iter().find(|name| line.contains(**name)) {
+            findings.push(source.finding(number, format!("`{name}` is for {PLATFORM}")));
         }
         if line.trim_start().starts_with("pub use ") && source.path != RE_EXPORTS {
             findings.push(source.finding(number, "no `pub use`: a path names the module it comes from"));
@@ -643,6 +668,15 @@ mod rules {
         assert_eq!(findings("src/server/wait/blocking.rs", methods), 1);
         assert_eq!(findings("src/server/dispatch/routing/mod.rs", argument), 1);
         assert_eq!(findings("src/server/connection/mod.rs", argument), 0);
+    }
+
+    #[test]
+    fn calls_that_only_linux_has() {
+        for line in ["read(\"/proc/self/stat\")", "use nix::unistd::gettid;", "#[cfg(target_os = \"linux\")]"]
+        {
+            assert_eq!(foreign_names(&Source::new("src/main.rs", line)).len(), 1, "{line}");
+            assert_clean(foreign_names(&Source::new(&format!("{PLATFORM}linux.rs"), line)));
+        }
     }
 
     #[test]
