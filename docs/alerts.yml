@@ -58,7 +58,7 @@ groups:
         for: 5m
         labels: { severity: ticket }
         annotations:
-          summary: "The copy of shard {{ $labels.shard }} on {{ $labels.instance }} cannot follow its leader."
+          summary: "The replica of shard {{ $labels.shard }} on {{ $labels.instance }} cannot follow its leader."
           runbook: docs/reference/monitoring.md#alerts
       - alert: SlotcastImportStopped
         expr: max(slotcast_import_state{state=~"stalled|broken"}) > 0

@@ -120,12 +120,12 @@ impl Judge<'_> {
             if found == Difference::Outvoted {
                 self.undecided.remove(&id);
                 tracing::error!(
-                    "{id}: this node's copy differs from a majority that agrees: it stops, and is rebuilt"
+                    "{id}: this node's replica differs from a majority that agrees: it stops, and is rebuilt"
                 );
-                group.condemn("it differs from the other copies").await;
+                group.condemn("it differs from the other replicas").await;
             } else if self.undecided.insert(id, copies(&id).cloned().unwrap_or_default()).is_none() {
                 tracing::error!(
-                    "{id}: this node's copy differs from another, and no majority tells which is right"
+                    "{id}: this node's replica differs from another, and no majority tells which is right"
                 );
             }
         }

@@ -74,7 +74,7 @@ impl Vouching {
             let is_here = shards.contains_key(group);
             if !is_here {
                 info!(
-                    "{group}: no copy here any more; caches that track keys of it are told to drop everything"
+                    "{group}: no replica here any more; caches that track keys of it are told to drop everything"
                 );
                 server.invalidation.forget_shard(*group);
             }

@@ -37,7 +37,7 @@ fn health_names_a_node_that_is_down_and_what_to_do() {
     let is_named = |said: &[String]| said[0] == "degraded" && said.iter().any(|line| line.starts_with(&name));
     let said = until(asked, is_named);
     assert!(
-        said.iter().any(|line| line.starts_with("2 of 3 copies live of these shards: 1, 2, 3.")),
+        said.iter().any(|line| line.starts_with("2 of 3 replicas live of these shards: 1, 2, 3.")),
         "{said:#?}"
     );
     until(other, is_named);

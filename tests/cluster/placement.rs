@@ -88,7 +88,9 @@ fn replicas_spread_when_zones_are_set_later_and_when_a_zone_returns() {
     is_good(first);
     survives(&mut cluster, "c");
     until(first, "CLUSTER ARRANGE", str::is_empty);
-    until(first, "CLUSTER HEALTH", |health| health.contains("would stop") && !health.contains("copies live"));
+    until(first, "CLUSTER HEALTH", |health| {
+        health.contains("would stop") && !health.contains("replicas live")
+    });
     restart(&mut cluster, "c");
     survives(&mut cluster, "a");
 }
@@ -137,7 +139,7 @@ fn without_room(name: &str, policy: &str) -> (Cluster, String, Vec<String>) {
 fn a_takeover_waits_until_there_is_room() {
     let (cluster, _, keys) = without_room("no-room", "noeviction");
     let steps = said(cluster.ports[0], "MULTI\r\nCLUSTER ARRANGE\r\nEXEC");
-    assert!(steps.contains("with copies on"), "a transaction cannot wait for sizes: {steps}");
+    assert!(steps.contains("with replicas on"), "a transaction cannot wait for sizes: {steps}");
     configure(&cluster.ports[..3], "maxmemory 8mb");
     let mut cache = Cache::at(&cluster.ports[..3]);
     at_last(|| match cache.figures("used_memory") {

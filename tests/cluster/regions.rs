@@ -88,7 +88,7 @@ fn another_region_reads_its_own_copies_and_votes_on_nothing() {
     assert!(sent.starts_with("-MOVED"), "{sent}");
     cluster.kill(3);
     let has_trouble =
-        |port| lines(port, "CLUSTER HEALTH").iter().any(|line| line.starts_with("Region us has no copy"));
+        |port| lines(port, "CLUSTER HEALTH").iter().any(|line| line.starts_with("Region us has no replica"));
     until(&cluster, "it is told what the region lacks", || has_trouble(cluster.ports[0]));
     until(&cluster, "the other node there takes over", || read(&cluster, &[4]) == [1; KEYS]);
     cluster.write(0..KEYS);
@@ -177,7 +177,7 @@ fn whoever_dies_while_a_region_goes_on_alone_finds_its_way_with_what_it_has() {
     let mut cluster = start("alone-twice", &[]);
     (0..3).chain([4]).for_each(|n| cluster.kill(n));
     let said = force(&cluster, 3).concat();
-    assert!(said.contains("has the only copy of these shards"), "{said}");
+    assert!(said.contains("has the only replica of these shards"), "{said}");
     // Nothing has happened but that it is decided.
     cluster.kill(3);
     cluster.run_with(4, &AWAY);

@@ -40,12 +40,12 @@ fn a_leader_that_differs_from_its_followers_is_rebuilt_from_them() {
     });
     cluster.has_equal_copies();
     assert_eq!(cluster.ask(&["EXISTS", "kept"]), ":1");
-    let named = format!(":{} has given up a copy of shard", cluster.ports[odd]);
+    let named = format!(":{} has given up a replica of shard", cluster.ports[odd]);
     cluster.eventually("all is well", || {
         let health = health(cluster.ports[(odd + 1) % NODES]);
         health.contains("good\n") && health.contains(&named)
     });
-    assert_eq!((0..NODES).filter(|n| cluster.log(*n).contains("copy differs")).count(), 1);
+    assert_eq!((0..NODES).filter(|n| cluster.log(*n).contains("replica differs")).count(), 1);
 }
 
 #[test]

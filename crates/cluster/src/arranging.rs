@@ -81,7 +81,9 @@ impl Cluster {
                 let failed = propose_here(&self.identity, &group, &change).await.err();
                 match (&change, failed) {
                     (_, Some(why)) => tracing::warn!("the cluster is not arranged anew yet: {why}"),
-                    (Change::Arrange(_), None) => tracing::info!("shards and their copies get other places"),
+                    (Change::Arrange(_), None) => {
+                        tracing::info!("the placement of shards and replicas has changed")
+                    }
                     (Change::Forget { id }, None) => {
                         tracing::info!("node {} has left the cluster", id.short())
                     }

@@ -89,7 +89,7 @@ fn log_change(before: &Condition, now: &Condition) {
         }
         Condition::Good => tracing::info!("the disk below dir keeps up again"),
         Condition::Failed(why) => tracing::error!(
-            "the disk below dir has failed ({why}): nothing more is acknowledged, this node's copies stop. \
+            "the disk below dir has failed ({why}): nothing more is acknowledged, this node's replicas stop. \
              See to the disk, then start the node again"
         ),
     }
@@ -154,7 +154,7 @@ pub async fn watch_others(identity: Arc<NodeIdentity>) {
         bad.retain(|(node, seconds)| *seconds >= patience && is_exception(*node, &all, &topology));
         for (node, seconds) in bad.iter().filter(|(node, _)| !known.contains(node)) {
             tracing::warn!(
-                "the disk of node {} has been bad for {seconds} s: spare nodes get its copies, if there are any",
+                "the disk of node {} has been bad for {seconds} s: spare nodes get its replicas, if there are any",
                 node.short()
             );
         }

@@ -26,7 +26,7 @@ pub async fn wait_until_spared(groups: &[Group], identity: &NodeIdentity, until:
         while group.has_others(|node| identity.bus.is_reachable(node)) && !group.is_spared().await {
             if !told {
                 tracing::info!(
-                    "{}: the other copies lack some of the log: this node stays for them",
+                    "{}: the other replicas lack some of the log: this node stays for them",
                     group.id()
                 );
             }
@@ -37,7 +37,7 @@ pub async fn wait_until_spared(groups: &[Group], identity: &NodeIdentity, until:
     let all = futures::future::join_all(groups.iter().map(spared));
     if timeout_at(until, all).await.is_err() {
         tracing::warn!(
-            "this node goes, though some of the other copies lack some of the log: it has waited long"
+            "this node stops, although other replicas still lack some of the log: the time to wait for them is over"
         );
     }
 }

@@ -80,8 +80,8 @@ impl Halted {
     fn explain(&self, group: GroupId) -> String {
         let Halt::Panic { index, checksum } = self.why else { return "it needs a newer slotcast".into() };
         format!(
-            "{}. If the shard is served, this copy is rebuilt after its next change of leader. If not, restart the nodes that \
-             have stopped. Only if every copy then stops at this entry, give its writes up with CLUSTER SKIPENTRY {} {index} \
+            "{}. If the shard is served, this replica is rebuilt after its next change of leader. If not, restart the nodes that \
+             have stopped. Only if every replica then stops at this entry, give its writes up with CLUSTER SKIPENTRY {} {index} \
              {checksum}, and restart them again, one at a time",
             self.why, group.0
         )
@@ -157,7 +157,9 @@ impl Shards {
                 loop {
                     match Groups::has_beginning(&self.options(*id, heir)).await {
                         Ok(has_begun) => break self.bequeathed.extend(has_begun.then_some(heir)),
-                        Err(error) => tracing::error!("{id}: this node's copy cannot be opened yet: {error}"),
+                        Err(error) => {
+                            tracing::error!("{id}: this node's replica cannot be opened yet: {error}")
+                        }
                     }
                     sleep(GLANCE).await;
                 }
@@ -165,7 +167,7 @@ impl Shards {
             };
             match open.group.bequeath(self.cluster.0, heir).await {
                 Ok(()) => drop(self.bequeathed.insert(heir)),
-                Err(error) => tracing::error!("{id}: this node's copy cannot go on alone yet: {error}"),
+                Err(error) => tracing::error!("{id}: this node's replica cannot go on alone yet: {error}"),
             }
         }
     }
@@ -180,7 +182,7 @@ impl Shards {
             .collect();
         for id in closing {
             if let Some(member) = self.close(id).await {
-                tracing::info!("{id}: this node gives up its copy (member {member})");
+                tracing::info!("{id}: this node gives up its replica (member {member})");
             }
         }
     }
@@ -236,7 +238,7 @@ impl Shards {
         let halted = Halted { member, why, term };
         match &halted.why {
             Halt::Panic { .. } => {
-                tracing::error!("{id}: this node's copy has stopped: {}", halted.explain(id))
+                tracing::error!("{id}: this node's replica has stopped: {}", halted.explain(id))
             }
             Halt::TooNew(why) => {
                 tracing::error!("{id}: {why}");
@@ -277,11 +279,11 @@ impl Shards {
                 }
                 // What it had on disk is not all there: it must not come back as the same member.
                 Err(GroupError::Stopped(why)) => {
-                    tracing::error!("{id}: this node's copy cannot go on: {why}");
+                    tracing::error!("{id}: this node's replica cannot go on: {why}");
                     self.stopped.insert(id, (member, why));
                 }
                 Err(GroupError::Halted(why)) => self.note_halt(id, member, why, None),
-                Err(why) => tracing::error!("{id}: this node's copy cannot be opened: {why}"),
+                Err(why) => tracing::error!("{id}: this node's replica cannot be opened: {why}"),
             }
         }
     }
@@ -377,12 +379,12 @@ impl Shards {
             return;
         }
         if let Err(error) = self.groups.set_aside(&self.options(group, member)).await {
-            return tracing::warn!("{group}: this node's copy cannot be replaced yet: {error}");
+            return tracing::warn!("{group}: this node's replica cannot be replaced yet: {error}");
         }
-        tracing::error!("{group}: this node's copy has stopped and is replaced: {why}");
+        tracing::error!("{group}: this node's replica has stopped and is replaced: {why}");
         let change = Change::Renew { group, id: self.identity.site.me, member };
         if let Err(why) = propose(&self.identity, &change).await {
-            tracing::warn!("{group}: no fresh member id for this node's copy yet: {why}");
+            tracing::warn!("{group}: no fresh member id for this node's replica yet: {why}");
         }
     }
 }

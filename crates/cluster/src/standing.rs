@@ -66,10 +66,10 @@ impl Inspector {
         for (GroupId(shard), difference) in self.differences() {
             match difference {
                 Difference::Undecided => troubles.push(format!(
-                    "has a copy of shard {shard} that differs from another, and no majority tells which is right. Replace the \
-                     node whose copy is to go."
+                    "has a replica of shard {shard} that differs from another, and no majority tells which is right. Replace the \
+                     node whose replica is to go."
                 )),
-                Difference::Outvoted => remarks.push(format!("has given up a copy of shard {shard} that differed from the others.")),
+                Difference::Outvoted => remarks.push(format!("has given up a replica of shard {shard} that differed from the others.")),
             }
         }
         let is_governed = identity.group().is_some_and(|group| self.is_led(&group));
@@ -151,11 +151,11 @@ impl Inspector {
             group.state().borrow().ready && group.clock().is_some_and(|clock| clock.wanted_shift().is_some())
         };
         let found = [
-            (those(&|group| group.is_none()), "has yet to open its copies of these shards", "Wait for it"),
+            (those(&|group| group.is_none()), "has yet to open its replicas of these shards", "Wait for it"),
             (
                 those(&|group| group.is_some_and(Group::is_doubted)),
                 "may have lost writes, and does not vote yet, in these shards",
-                "It needs a leader, or all other copies",
+                "It needs a leader, or all other replicas",
             ),
             (
                 those(&|group| group.is_some_and(|group| !self.is_led(group))),
@@ -181,7 +181,7 @@ impl Inspector {
         let found =
             found.into_iter().filter_map(|(ids, what, advice)| Some(format!("{what}: {}. {advice}.", ids?)));
         let stopped =
-            stopped.iter().map(|(id, why)| format!("has stopped its copy of shard {}: {why}.", id.0));
+            stopped.iter().map(|(id, why)| format!("has stopped its replica of shard {}: {why}.", id.0));
         stopped.chain(found).collect()
     }
 }

@@ -37,7 +37,7 @@ pub fn open_groups(bus: &Bus, durable: Option<&Durable>) -> io::Result<(Groups, 
         Some(Ok(Note::Life(memory))) => {
             tracing::info!("this node goes on where it stopped, in cluster {}", memory.cluster);
             if let Some(why) = past.doubted {
-                tracing::warn!("its copies ask the others what they lack before they vote: {why}");
+                tracing::warn!("its replicas ask the others what they lack before they vote: {why}");
             }
             (past.members, Former::Life(memory))
         }

@@ -128,7 +128,7 @@ async fn spare_copies(group: &Group, identity: &NodeIdentity) {
     }
     let spared = Change::Spared { shard: group.id(), since: shard.arranged, copies };
     if let Err(why) = propose(identity, &spared).await {
-        tracing::warn!("{}: the cluster cannot be told yet which copies may go: {why}", group.id());
+        tracing::warn!("{}: the cluster cannot be told yet which replicas may go: {why}", group.id());
     }
 }
 
@@ -145,7 +145,7 @@ async fn perform(group: &Group, step: &MembershipStep, wanted: &Wanted) -> Resul
             let nodes =
                 voters.iter().filter_map(|id| wanted.voters.get(id)).map(|member| member.node.short());
             tracing::info!(
-                "{name}: the copies that vote are now on {}",
+                "{name}: the replicas that vote are now on {}",
                 nodes.collect::<Vec<_>>().join(", ")
             );
             Ok(())

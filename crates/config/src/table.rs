@@ -185,7 +185,7 @@ pub static DIRECTIVES: &[Directive] = &[
     startup("tls-cluster", All, "no", Field::YesNo(|s| &mut s.tls_cluster),
         "yes: nodes speak TLS with each other, and each must show a certificate from a trusted CA. The same on all nodes."),
     startup("tls-replication", All, "no", Field::YesNo(|s| &mut s.tls_replication),
-        "yes: the same as tls-cluster yes, since copies are kept over the same connections. no does not turn that off."),
+        "yes: the same as tls-cluster yes, since replicas are kept over the same connections. no does not turn that off."),
 
     // Log and directory
     live("loglevel", All, "notice", Field::LogLevel(|s| &mut s.loglevel),
@@ -265,7 +265,7 @@ pub static DIRECTIVES: &[Directive] = &[
          XCFGSET changes it."),
     live("proto-max-bulk-len", Agreed, "64mb", Field::Bytes(|s| &mut s.proto_max_bulk_len, MIB, MAX_BULK),
         "The longest request or transaction (but for 1mb of keys and options), and so the longest value; a longer one is \
-         refused. Every copy holds a value two or three times while it is written."),
+         refused. Every replica holds a value two or three times while it is written."),
     live("client-query-buffer-limit", Agreed, "1gb", Field::Bytes(|s| &mut s.client_query_buffer_limit, MIB, i64::MAX as u64),
         "Bytes a client may have sent of requests that are not yet complete; one that sends more is closed. It also limits \
          a client's queued commands, watched keys, subscriptions and tracking prefixes, each kind by itself."),
@@ -369,14 +369,14 @@ pub static DIRECTIVES: &[Directive] = &[
         "Does CLUSTER RECOVER FORCE when a majority is lost and empty nodes have the host names of all that are missing. It can lose \
          acknowledged writes: only for nodes whose dir ends with their machine."),
     startup("cluster-wait-for-copies", Agreed, "60", Field::Seconds(|s| &mut s.cluster_wait_for_copies, 0, INT_MAX),
-        "Seconds that a shard without a leader waits, after machines have lost power, for copies that are missing: writes \
-         of the last second may be on no other disk. Then most copies are enough."),
+        "Seconds that a shard without a leader waits, after machines have lost power, for replicas that are missing: writes \
+         of the last second may be on no other disk. Then a majority is enough."),
     live("cluster-node-timeout", Agreed, "1000", Field::Millis(|s| &mut s.cluster_node_timeout, 50, 3_600_000),
         "Milliseconds of silence after which a node is marked as failed for clients (CLUSTER NODES, SHARDS)."),
     live("cluster-park-timeout", Agreed, "2000", Field::Millis(|s| &mut s.cluster_park_timeout, 0, MINUTE_MS),
         "Milliseconds a request waits for its shard to have a leader before the client gets CLUSTERDOWN."),
     live("replica-max-staleness", Agreed, "1000", Field::Millis(|s| &mut s.replica_max_staleness, 0, 3_600_000),
-        "Milliseconds by which a copy read under READONLY may be behind its leader; beyond, MOVED. 0: any age."),
+        "Milliseconds by which a replica read under READONLY may be behind its leader; beyond, MOVED. 0: any age."),
     live("fill-ack", Agreed, "quorum", Field::FillAck(|s| &mut s.fill_ack),
         "leader: a SET of an absent key that maxmemory-policy may evict is answered before it is replicated. \
          A failover may turn it into a miss."),
@@ -385,7 +385,7 @@ pub static DIRECTIVES: &[Directive] = &[
     live("cluster-require-full-coverage", Agreed, "yes", Field::YesNo(|s| &mut s.cluster_require_full_coverage),
         "yes: no slot is served while some slot belongs to no shard. no: the others go on."),
     live("shutdown-timeout", All, "5", Field::Seconds(|s| &mut s.shutdown_timeout, 0, INT_MAX),
-        "Seconds that a node which is told to stop (SIGTERM, SHUTDOWN) goes on serving while other copies lack some of the \
+        "Seconds that a node which is told to stop (SIGTERM, SHUTDOWN) goes on serving while other replicas lack some of the \
          log, so that nobody notices its end. Nodes that don't answer are not waited for."),
     live("shutdown-linger", All, "10", Field::Seconds(|s| &mut s.shutdown_linger, 0, INT_MAX),
         "Seconds that a cluster node stays at most after it has handed its shards over, to redirect the clients that still come. \

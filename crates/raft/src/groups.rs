@@ -346,12 +346,12 @@ impl Groups {
             && let Err(error) = dir.clear().await
         {
             tracing::warn!(
-                "{}: a snapshot of this node's former copy stays on the disk: {error}",
+                "{}: a snapshot of this node's former replica stays on the disk: {error}",
                 options.group
             );
         }
         if let Err(error) = durable.wal.retire(key).await {
-            tracing::warn!("{}: what this node's copy had stays on the disk: {error}", options.group);
+            tracing::warn!("{}: what this node's replica had stays on the disk: {error}", options.group);
         }
     }
 

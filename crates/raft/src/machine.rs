@@ -139,7 +139,7 @@ impl fmt::Display for TooNew {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "its log holds {}, which a newer version of slotcast has written: upgrade this node. The copy goes on then; \
+            "its log holds {}, which a newer version of slotcast has written: upgrade this node. The replica goes on then; \
              until that it is not used",
             self.0
         )

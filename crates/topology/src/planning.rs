@@ -161,15 +161,15 @@ pub fn plan(topology: &Topology, silent: &BTreeSet<NodeId>, sizes: &Sizes) -> Ve
         let before = forecast.topology.clone();
         let Some(change) = forecast.step(silent) else { break };
         steps.extend(forecast.reservations.iter().map(|(id, Reservation { shard, .. })| {
-            format!("shard {}: {} evicts keys before it gets a copy", shard.0, before.name(id))
+            format!("shard {}: {} evicts keys before it gets a replica", shard.0, before.name(id))
         }));
         steps.extend(described(&before, &forecast.topology, &change));
     }
     for (wait, shards) in forecast.waits {
         let what = match wait {
-            Wait::Takeover | Wait::Replica => "a new copy waits for room",
-            Wait::ReplicaInZone => "a new copy waits for room in the zone that needs it",
-            Wait::Zone => "a copy waits for room in another zone",
+            Wait::Takeover | Wait::Replica => "a new replica waits for room",
+            Wait::ReplicaInZone => "a new replica waits for room in the zone that needs it",
+            Wait::Zone => "a replica waits for room in another zone",
             Wait::Slots => "slots wait for room in other shards",
         };
         steps.extend(shards.iter().map(|shard| format!("shard {}: {what} (maxmemory)", shard.0)));
@@ -202,7 +202,7 @@ fn under_way(topology: &Topology, group: GroupId) -> Vec<String> {
     let mut steps = Vec::new();
     if let Some(shard) = topology.shards.get(&group).filter(|shard| !shard.leaving.is_empty()) {
         let [leaving, copies] = [&shard.leaving, &shard.copies].map(|nodes| topology.names(nodes.keys()));
-        steps.push(format!("shard {}: its copy on {leaving} goes when {copies} have all of it", group.0));
+        steps.push(format!("shard {}: its replica on {leaving} goes when {copies} have all of it", group.0));
     }
     let going = topology.migrations.open.iter().filter(|open| open.from == group);
     steps.extend(going.map(|open| {
@@ -225,11 +225,11 @@ fn described(before: &Topology, after: &Topology, change: &Change) -> Vec<String
         }
         let led = after.name(&place.home);
         match before.shards.get(group) {
-            None => steps.push(format!("shard {}: is new, led by {led}, with copies on {copies}", group.0)),
+            None => steps.push(format!("shard {}: is new, led by {led}, with replicas on {copies}", group.0)),
             Some(known) => {
                 let were = before.names(known.copies.keys());
                 steps.push(format!(
-                    "shard {}: led by {led}, with copies on {copies} (were on {were})",
+                    "shard {}: led by {led}, with replicas on {copies} (were on {were})",
                     group.0
                 ));
             }

@@ -213,11 +213,11 @@ impl Cluster {
         let votes = |group: &String| {
             // All that the metadata group acknowledges is on the disks.
             if goes_on
-                && (group == "meta" || own.contains(&format!("{group}: this node's copy is whole again")))
+                && (group == "meta" || own.contains(&format!("{group}: this node's replica is whole again")))
             {
                 return true;
             }
-            let said = format!("{group}: the copies that vote are now on ");
+            let said = format!("{group}: the replicas that vote are now on ");
             logs.iter()
                 .flat_map(|log| log.lines())
                 .any(|line| line.split_once(&said).is_some_and(|(_, names)| names.contains(name)))

@@ -158,7 +158,8 @@ fn unpublished(giver: &Shard, topology: &Topology, migration: &Migration) -> Opt
 impl Giver<'_> {
     /// The next part of a migration.
     async fn advance(&mut self, view: &View, migration: &Migration) -> Result<(), String> {
-        let giver = self.hosted.shards.load().get(&migration.from).cloned().ok_or("this node has no copy")?;
+        let giver =
+            self.hosted.shards.load().get(&migration.from).cloned().ok_or("this node has no replica")?;
         reconcile(&giver, &view.topology).await?;
         if let Some(frozen) = giver.ownership.giving() {
             self.decide(&giver, migration.to, frozen).await?;
@@ -487,7 +488,7 @@ impl Taker {
         let Some((shard, units)) = self.whole(from, body)? else { return Ok(TransferState::Unheard) };
         // Unit, length, transfer.
         let (id, step) = units.get(5..).and_then(|step| read_step(step).ok()).ok_or("it is no step")?;
-        let shard = self.hosted.shards.load().get(&shard).cloned().ok_or("this node has no copy")?;
+        let shard = self.hosted.shards.load().get(&shard).cloned().ok_or("this node has no replica")?;
         if shard.ownership.standing(id) == TransferState::Unheard {
             reconcile(&shard, &self.view.load_full().topology).await?;
             if comes_again(&shard, id, &step) {

@@ -189,7 +189,7 @@ def shards_get_fewer_copies_and_more():
 @test
 def the_script_adds_a_node_and_removes_it():
     before, folder = names(), cluster.data / str(cluster.port(4))
-    contains(cluster.script("add", "--dry-run"), "a node more")
+    contains(cluster.script("add", "--dry-run"), "another node gets")
     assert not folder.exists()
     cluster.script("add")
     wait_until("it leads its part", lambda: slots(4) == SLOTS // 4, LIMIT_S)

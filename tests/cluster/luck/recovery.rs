@@ -55,14 +55,14 @@ fn only_the_shards_that_have_lost_their_majority_go_on_from_one_copy() {
     lose(&mut cluster, 3);
     lose(&mut cluster, 4);
     // Each shard has its copies on three nodes in a row, so two shards had two of them there.
-    let is_stranded = |health: &String| health.matches("1 of its 3 copies live").count() == 2;
+    let is_stranded = |health: &String| health.matches("1 of its 3 replicas live").count() == 2;
     let health = until(|| said(port, "CLUSTER HEALTH"), is_stranded);
     assert!(health.starts_with("down") && health.contains("CLUSTER RECOVER FORCE"), "{health}");
     let mut told = String::new();
-    while told.matches("goes on from its copy").count() < 2 {
+    while told.matches("goes on from its replica").count() < 2 {
         told += &recover(port);
     }
-    assert_eq!(told.matches("goes on from its copy").count(), 2, "{told}");
+    assert_eq!(told.matches("goes on from its replica").count(), 2, "{told}");
     cluster.has(0..KEYS);
     cluster.write(KEYS..2 * KEYS);
 }

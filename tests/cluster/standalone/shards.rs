@@ -93,7 +93,7 @@ fn writes_are_answered_while_their_nodes_replicas_go_to_a_new_one() {
         }));
     }
     cluster.add();
-    let given_up = || (0..3).filter(|n| cluster.log(*n).contains("no copy here any more")).count();
+    let given_up = || (0..3).filter(|n| cluster.log(*n).contains("no replica here any more")).count();
     cluster.eventually("two replicas have gone", || given_up() >= 2);
     drop(running);
     counters.into_iter().for_each(|counter| counter.join().unwrap());

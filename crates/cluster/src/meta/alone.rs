@@ -48,7 +48,7 @@ pub async fn go_alone(
     now: Millis,
 ) -> Result<Vec<String>, String> {
     let Ok(_turn) = identity.calls.try_lock() else {
-        return Err("this node is about to go over into another cluster".into());
+        return Err("this node is already taking part in a forced recovery or promotion".into());
     };
     let gone = decide(identity, region, now).await;
     if gone.is_err() {
@@ -63,9 +63,7 @@ async fn decide(identity: &Arc<NodeIdentity>, region: &str, now: Millis) -> Resu
         return Err("this node belongs to no cluster".into());
     };
     if identity.site.region != region {
-        return Err(format!(
-            "a region is promoted without the others at a node of its own: say it to one of {region}"
-        ));
+        return Err(format!("send a forced promotion to a node in region {region}"));
     }
     let topology = identity.topology().borrow().clone();
     let (survivors, silent) = consent(identity, from, &topology).await?;
@@ -74,7 +72,7 @@ async fn decide(identity: &Arc<NodeIdentity>, region: &str, now: Millis) -> Resu
     let heritage = topology.alone(region, parting, &survivors).map_err(|missing| {
         let missing: Vec<String> = missing.iter().map(|group| group.0.to_string()).collect();
         let of = if region.is_empty() { String::new() } else { format!(" of region {region}") };
-        format!("no node{of} has an open copy of these shards: {}", missing.join(", "))
+        format!("no node{of} has an open replica of these shards: {}", missing.join(", "))
     })?;
     let place = Place::of(&heritage, me).ok_or("the cluster does not know this node")?;
     let node = heritage.nodes.get(&me).cloned().ok_or("the cluster does not know this node")?;
@@ -88,7 +86,7 @@ async fn decide(identity: &Arc<NodeIdentity>, region: &str, now: Millis) -> Resu
     let mut lines = missing(&heritage, &survivors, &silent, now);
     lines.extend(identity.led(GONE).map(|group| {
         format!(
-            "Shard {} still has a leader: what that acknowledges while its copy goes over is lost.",
+            "Shard {} still has a leader: writes that it acknowledges during the recovery are lost.",
             group.0
         )
     }));
@@ -129,7 +127,7 @@ async fn consent(
             Ok(Answer::Yields(copies)) => drop(survivors.insert(id, copies)),
             Ok(Answer::Refused(why)) => return Err(format!("node {}: {why}", id.short())),
             Ok(other) => {
-                return Err(format!("node {} gives an answer that does not fit: {other:?}", id.short()));
+                return Err(format!("node {} gives an unexpected answer: {other:?}", id.short()));
             }
             Err(_) => drop(silent.insert(id)),
         }
@@ -152,16 +150,15 @@ fn missing(
     let oldest = known().max_by_key(|(_, copy)| copy.age_millis.unwrap_or(u64::MAX));
     let age = match oldest.map(|(group, copy)| (group, copy.age_millis)) {
         Some((group, Some(millis))) => format!(
-            "What was written in the last {}.{} seconds may be missing (shard {} heard of its leader last)",
+            "What was written in the last {}.{} seconds may be missing (shard {} has been out of date the longest)",
             millis / 1000,
             millis % 1000 / 100,
             group.0
         ),
-        _ => {
-            "How much is missing is not known: a copy has not heard of its leader since it was started".into()
-        }
+        _ => "How much is missing is not known: a replica has not heard of its leader since it was started"
+            .into(),
     };
-    let mut lines = vec![format!("{age}; {lacks} entries are known to be.")];
+    let mut lines = vec![format!("{age}. Log entries known to be lost: {lacks}.")];
     let lacking = known().filter(|(_, copy)| copy.lacks > 0);
     lines.extend(lacking.map(|(group, copy)| format!("Shard {} lacks {} entries.", group.0, copy.lacks)));
     for (group, copy) in known() {
@@ -170,7 +167,7 @@ fn missing(
         if !moved.is_empty() {
             let moved: Vec<String> = moved.iter().map(|(first, last)| format!("{first}-{last}")).collect();
             lines.push(format!(
-                "Slots {} were brought to shard {} lately: its copy here may lack their keys.",
+                "Slots {} were brought to shard {} lately: its replica here may lack their keys.",
                 moved.join(", "),
                 group.0
             ));
@@ -181,7 +178,7 @@ fn missing(
         let held: Vec<String> = held.collect();
         if !held.is_empty() {
             lines.push(format!(
-                "Node {} does not answer, and has the only copy of these shards: {}. They are served when it is back.",
+                "Node {} does not answer, and has the only replica of these shards: {}. They are served when it is back.",
                 id.short(),
                 held.join(", ")
             ));
@@ -250,7 +247,9 @@ impl NodeIdentity {
     /// `Err`: why not.
     pub fn yield_to(&self, node: NodeId) -> Result<BTreeMap<GroupId, Survivor>, String> {
         if self.groups.wal().is_none() {
-            return Err("it keeps nothing on disk (durability memory), so its copies cannot go over".into());
+            return Err(
+                "it keeps nothing on disk (durability memory), so its replicas cannot be recovered".into()
+            );
         }
         self.check_leaderless(GONE)?;
         let mut promised = self.promised.lock();
@@ -273,7 +272,8 @@ impl NodeIdentity {
         match led.is_empty() {
             true => Ok(()),
             false if self.site.region.is_empty() => {
-                Err("most copies answer, or have within the last seconds: there is nothing to recover".into())
+                Err("most replicas answer, or have within the last seconds: there is nothing to recover"
+                    .into())
             }
             false => Err(format!(
                 "home answers, or has within the last seconds ({}): leave FORCE out, and nothing is lost",
@@ -311,7 +311,7 @@ impl NodeIdentity {
     async fn bequeath(&self, to: ClusterId, heirs: &BTreeMap<GroupId, MemberId>) -> Result<(), String> {
         let open = heirs.iter().map(|(id, heir)| Ok((self.member_of(*id).ok_or(*id)?, *heir)));
         let open: Result<Vec<(Group, MemberId)>, GroupId> = open.collect();
-        let open = open.map_err(|id| format!("{id}: this node's copy is not open; its log says why"))?;
+        let open = open.map_err(|id| format!("{id}: this node's replica is not open; its log says why"))?;
         for (group, heir) in open {
             if let Err(error) = group.bequeath(to.0, heir).await {
                 disinherit(self.site.snapshots.as_ref(), heirs).await;

@@ -202,7 +202,7 @@ pub fn admit(
     }
     if topology.removed.contains(id) && !topology.nodes.contains_key(id) {
         return Err(format!(
-            "it has left the cluster, as somebody wanted; CLUSTER ARRANGE WITH {id}, said to a node of the cluster, lets it in"
+            "it has left the cluster at an operator's request; CLUSTER ARRANGE WITH {id}, sent to a node of the cluster, lets it in"
         ));
     }
     let others = || topology.nodes.iter().filter(|(other, _)| *other != id);

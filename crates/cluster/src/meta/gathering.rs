@@ -78,7 +78,7 @@ pub async fn introduce(identity: &NodeIdentity, others: BTreeSet<SocketAddr>) ->
                 theirs.met.iter().for_each(|met| identity.gathering.name(*met, now));
                 (Ok(hello), theirs.slots)
             }
-            Ok(other) => (Err(format!("an answer that does not fit: {other:?}")), 0),
+            Ok(other) => (Err(format!("an unexpected answer: {other:?}")), 0),
             Err(why) => (Err(why), 0),
         };
         (Seed { name: address.to_string(), answer }, slots)

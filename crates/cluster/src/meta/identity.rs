@@ -308,7 +308,7 @@ impl NodeIdentity {
     pub fn may_form(&self) -> Result<(), String> {
         if let Some(aside) = self.aside() {
             return Err(format!(
-                "{aside} holds what is left of an earlier cluster, so this node only joins one. If it had the only copy, \
+                "{aside} holds what is left of an earlier cluster, so this node only joins one. If it had the only replica, \
                  slotcast --salvage saves what is intact; to form a new cluster, move that folder out of dir"
             ));
         }

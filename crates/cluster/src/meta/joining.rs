@@ -36,7 +36,7 @@ const MOST_ASKED: usize = 16;
 /// Passes within a second after a leader died, unless there is no quorum.
 const NO_LEADER: &str = "the cluster there is has no leader now";
 /// For the operator, when it does not pass: the one state that does not heal by itself.
-const NO_QUORUM: &str = "; if most of its nodes have lost their logs, CLUSTER RECOVER FORCE, said to one that is left, \
+const NO_QUORUM: &str = "; if most of its nodes have lost their logs, CLUSTER RECOVER FORCE, sent to one that is left, \
     goes on with what that has";
 /// A node forms no cluster before it has listened for so long: one that misses it calls as soon as its bus has connected anew.
 const LISTEN: Duration = Duration::from_millis(600);
@@ -207,7 +207,7 @@ async fn join(identity: &NodeIdentity, me: &Hello, members: &[Hello]) -> Result<
             Ok(Answer::Unavailable(why)) | Err(why) => {
                 failure = format!("{} cannot let this node in: {why}", peer.addr)
             }
-            Ok(other) => failure = format!("an answer that does not fit: {other:?}"),
+            Ok(other) => failure = format!("an unexpected answer: {other:?}"),
         }
     }
     Err(failure)

@@ -55,7 +55,7 @@ impl Note {
             return Ok(Note::Summons(members));
         }
         let memory = serde_json::from_slice(note).map(Note::Life);
-        memory.map_err(|error| format!("what it noted of its life cannot be read: {error}"))
+        memory.map_err(|error| format!("its record of membership cannot be read: {error}"))
     }
 }
 

@@ -231,6 +231,6 @@ pub async fn hello(bus: &Bus, peer: Peer) -> Result<Hello, String> {
     match ask(bus, peer, &Request::Hello, HELLO_TIMEOUT).await? {
         Answer::Hello(hello) => Ok(hello),
         Answer::Unavailable(why) => Err(why),
-        other => Err(format!("an answer that does not fit: {other:?}")),
+        other => Err(format!("an unexpected answer: {other:?}")),
     }
 }

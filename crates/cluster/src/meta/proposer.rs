@@ -52,7 +52,7 @@ async fn attempt(identity: &NodeIdentity, change: &Change) -> Result<(), String>
     match ask(&identity.bus, peer, &Request::Propose(change.clone()), ATTEMPT_TIMEOUT).await? {
         Answer::Applied => Ok(()),
         Answer::Unavailable(why) | Answer::Refused(why) => Err(why),
-        other => Err(format!("an answer that does not fit: {other:?}")),
+        other => Err(format!("an unexpected answer: {other:?}")),
     }
 }
 

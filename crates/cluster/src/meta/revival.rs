@@ -28,11 +28,14 @@ pub async fn revive(identity: &NodeIdentity, region: &str) -> Result<Vec<String>
     let mut lines = Vec::new();
     for (shard, newest) in topology.stranded(&ask_all(identity, &topology).await?) {
         let Some((id, copy)) = newest else {
-            lines.push(format!("Shard {} has no copy on a node that answers, and stays unserved.", shard.0));
+            lines.push(format!(
+                "Shard {} has no replica on a node that answers, and stays unserved.",
+                shard.0
+            ));
             continue;
         };
         if identity.groups.wal().is_none() {
-            return Err("nothing is kept on disk (durability memory), so no copy can go on alone".into());
+            return Err("nothing is kept on disk (durability memory), so no replica can go on alone".into());
         }
         let member = topology.shards.get(&shard).and_then(|shard| shard.member_on(id)).unwrap_or_default();
         match propose(identity, &Change::Revive { shard, id, member }).await {
@@ -71,7 +74,7 @@ fn sentence(topology: &Topology, shard: GroupId, id: NodeId, copy: Survivor) -> 
         None => "how much is missing is not known".to_owned(),
     };
     format!(
-        "Shard {} goes on from its copy on {node}: {missing}; {} entries are known to be.",
+        "Shard {} goes on from its replica on {node}: {missing}. Log entries known to be lost: {}.",
         shard.0, copy.lacks
     )
 }

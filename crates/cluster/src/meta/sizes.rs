@@ -32,7 +32,7 @@ impl SizeSource {
         let after = Arc::new(after);
         let needed = sizes(&after, &self.ask(after.clone()).await?).too_much_for(&after, *id)?;
         Some(format!(
-            "it would get the copies of node {}, which take {} MB: raise its maxmemory",
+            "it would get the replicas of node {}, which take {} MB: raise its maxmemory",
             old.short(),
             needed.div_ceil(1 << 20)
         ))

@@ -157,7 +157,7 @@ fn a_former_home_serves_nobody_and_follows_whoever_leads_by_then() {
     let mut regions = Regions::start(3, 1);
     regions.crash(1..4);
     let said = regions.force_soon(4, "us");
-    assert!(said[0].contains("0 entries are known to be"), "{said:?}");
+    assert!(said[0].contains("known to be lost: 0."), "{said:?}");
     assert!(matches!(regions.write(SHARDS[0], "after"), Outcome::Applied { .. }));
     let now = regions.node(4).cluster.phase();
     // Home has never heard of this one.
@@ -225,7 +225,7 @@ fn the_last_copy_is_waited_for_and_heirs_that_are_not_to_be_go() {
     assert!(!mine.is_empty() && !theirs.is_empty(), "{topology:?}");
     regions.crash([1, 2, 3, 5]);
     let said = regions.force_soon(4, "us");
-    assert!(said.iter().any(|line| line.contains("has the only copy of these shards")), "{said:?}");
+    assert!(said.iter().any(|line| line.contains("has the only replica of these shards")), "{said:?}");
     regions.run(6);
     eventually("an empty node is let in, beside the one that is away", || {
         let nodes = regions.node(4).topology().nodes.clone();

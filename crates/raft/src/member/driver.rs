@@ -41,7 +41,7 @@ const REST: Duration = Duration::from_millis(300);
 const SENDING_FACTOR: usize = 4;
 
 /// Why a member stops whose leader does not continue what it has committed.
-const DIFFERS: &str = "the others have gone on without writes that this node's copy had committed: those are lost. Most copies \
+const DIFFERS: &str = "the others have gone on without writes that this node's replica had committed: those are lost. Most replicas \
                        lost power at once, or a dir was put back from an earlier time";
 
 type Metrics = RaftMetrics<TypeConfig>;

@@ -97,9 +97,7 @@ pub async fn disinherit(snapshots: Option<&Arc<dyn Disk>>, heirs: &BTreeMap<Grou
         false => remove(),
     };
     if let Err(error) = removed {
-        tracing::warn!(
-            "copies for a cluster that has not come about stay on the disk until the next start: {error}"
-        );
+        tracing::warn!("the files of an abandoned recovery stay on the disk until the next start: {error}");
     }
 }
 

@@ -187,7 +187,7 @@ impl Inside {
         if eligibility.take_accusation() {
             tracing::warn!(
                 "{}: other nodes have seen this node's disk with more than it has now: was dir put back, or has the disk failed? \
-                 This copy asks the others what it lacks before it votes",
+                 This replica asks the others what it lacks before it votes",
                 self.options.group
             );
             self.log.note_forgetful(true);
@@ -246,7 +246,7 @@ pub async fn resolve_doubt(inside: Arc<Inside>) {
             inside.log.note_forgetful(false);
             *inside.outside.eligibility.doubt.lock() = None;
             inside.wake.notify_one();
-            return tracing::info!("{}: this node's copy is whole again", inside.options.group);
+            return tracing::info!("{}: this node's replica is whole again", inside.options.group);
         }
         let alone = inside.inbox.heard().elapsed();
         let patience = ANOTHER_BAR + ELECTION_SYNCS * inside.log.sync_time();
@@ -311,7 +311,7 @@ fn tell(inside: &Inside, membership: &Membership, missing: &BTreeSet<MemberId>) 
     let node = |id: &MemberId| membership.get_node(id).map(|member| member.node.short());
     let nodes: Vec<String> = missing.iter().filter_map(node).collect();
     tracing::info!(
-        "{}: waiting for the copies of {}, which may have writes that others have lost; most copies go on \
+        "{}: waiting for the replicas of {}, which may have writes that others have lost; most replicas go on \
          without them {:?} after the last leader (cluster-wait-for-copies)",
         inside.options.group,
         nodes.join(", "),

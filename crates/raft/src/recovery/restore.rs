@@ -153,7 +153,7 @@ pub fn restore(
     if let Some(last) = log.last() {
         let (group, applied) = (key.0, log.committed.map_or(0, |id| id.index));
         tracing::info!(
-            "{group}: this node's copy comes back with its log up to {}, of which {applied} are applied",
+            "{group}: this node's replica comes back with its log up to {}, of which {applied} are applied",
             last.index
         );
     }

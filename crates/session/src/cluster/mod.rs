@@ -77,9 +77,9 @@ const SUBCOMMANDS: &[Row] = &[
     Row::new("keyslot", 3, keys::slot).flags(PUBLIC)
         .docs("cluster", "3.0.0", "O(N) where N is the number of bytes in the key", "Returns a key's slot."),
     Row::new("countkeysinslot", 3, keys::count).unbatched(ADMINISTERS).flags(PUBLIC)
-        .docs("cluster", "3.0.0", "O(1)", "Returns how many keys of a slot this node has a copy of."),
+        .docs("cluster", "3.0.0", "O(1)", "Returns how many keys of a slot this node has a replica of."),
     Row::new("getkeysinslot", 4, keys::some).unbatched(ADMINISTERS).flags(PUBLIC).tips(VARIES)
-        .docs("cluster", "3.0.0", "O(N) where N is the number of requested keys", "Returns some keys of a slot this node has a copy of."),
+        .docs("cluster", "3.0.0", "O(N) where N is the number of requested keys", "Returns some keys of a slot this node has a replica of."),
     Row::new("slot-stats", -4, slot_stats::slot_stats).unbatched(ADMINISTERS).flags(PUBLIC.or(Flags::LOADING)).tips(&["nondeterministic_output", "request_policy:all_shards"])
         .docs("cluster", "8.0.0", "O(N) where N is the number of slots", "Returns the keys of this node's slots, and what their requests have cost."),
     Row::new("count-failure-reports", 3, failure_reports).flags(ADMIN).tips(VARIES)
@@ -93,19 +93,19 @@ const SUBCOMMANDS: &[Row] = &[
     Row::new("addslotsrange", -4, forming::add_slot_ranges).flags(FORMS)
         .docs("cluster", "7.0.0", "O(N) where N is the total number of the slots between the start slot and end slot arguments.", "The same with ranges."),
     Row::new("arrange", -2, arrangement::arrange).flags(FORMS)
-        .docs("cluster", "7.4.0", "O(N) where N is the total number of shards and nodes", "Says how many shards and copies there are to be, and which nodes leave; the cluster does the rest. With DRYRUN or without arguments it returns the steps."),
+        .docs("cluster", "7.4.0", "O(N) where N is the total number of shards and nodes", "Says how many shards and replicas there are to be, and which nodes leave; the cluster does the rest. With DRYRUN or without arguments it returns the steps."),
     Row::new("forget", 3, arrangement::forget).flags(FORMS)
         .docs("cluster", "3.0.0", "O(1)", "Has a node leave the cluster, once others have all that it has."),
     Row::new("promote", -3, promotion::promote).flags(FORMS)
-        .docs("cluster", "7.4.0", "O(N) where N is the total number of Cluster nodes", "Has all shards led in another region from now on; the copies that vote go there, while clients go on. With FORCE it does without the others, which are gone."),
+        .docs("cluster", "7.4.0", "O(N) where N is the total number of Cluster nodes", "Has all shards led in another region from now on; the replicas that vote go there, while clients go on. With FORCE it does without the others, which are gone."),
     Row::new("recover", -2, promotion::recover).flags(FORMS)
-        .docs("cluster", "7.4.0", "O(N) where N is the total number of Cluster nodes", "With FORCE: goes on with the copies that are left after most are lost for good, and returns what may be missing."),
+        .docs("cluster", "7.4.0", "O(N) where N is the total number of Cluster nodes", "With FORCE: goes on with the replicas that are left after most are lost for good, and returns what may be missing."),
     Row::new("reset", -2, arrangement::reset).flags(ADMIN.or(Flags::NOSCRIPT))
         .docs("cluster", "3.0.0", "O(1)", "Does nothing on a node that serves no slots; others refuse."),
     Row::new("set-config-epoch", 3, forming::set_epoch).flags(FORMS)
         .docs("cluster", "3.0.0", "O(1)", "Does nothing on a node without a cluster: a cluster has one epoch."),
     Row::new("replicate", 3, forming::replicate).flags(FORMS)
-        .docs("cluster", "3.0.0", "O(1)", "Does nothing: the cluster chooses the nodes with copies itself."),
+        .docs("cluster", "3.0.0", "O(1)", "Does nothing: the cluster chooses the nodes with replicas itself."),
     Row::new("skipentry", 5, skipping::skip_entry).flags(ADMIN)
         .docs("cluster", "7.4.0", "O(1)", "Has all replicas of a shard leave out a log entry that they cannot apply."),
     Row::new("migrateslots", -4, migrations::migrate).flags(ADMIN.or(Flags::NO_ASYNC_LOADING))
@@ -119,7 +119,7 @@ const SUBCOMMANDS: &[Row] = &[
     Row::new("links", 2, links).flags(PUBLIC).tips(VARIES)
         .docs("cluster", "7.0.0", "O(N) where N is the total number of Cluster nodes", "Returns the peers this node reaches."),
     Row::new("replicas", 3, replicas).flags(ADMIN).tips(VARIES)
-        .docs("cluster", "5.0.0", "O(1)", "Returns a master's replicas: the nodes with copies of its slots that lead nothing or have a replica-port."),
+        .docs("cluster", "5.0.0", "O(1)", "Returns a master's replicas: the nodes with replicas of its slots that lead nothing or have a replica-port."),
     Row::new("slaves", 3, replicas).flags(ADMIN).tips(VARIES)
         .docs("cluster", "3.0.0", "O(1)", "The older name of REPLICAS."),
 ];
@@ -238,7 +238,7 @@ fn failover(
     }
     if shards.iter().any(|shard| lacks_majority(&view, *shard)) {
         return Err(CommandError::text(
-            "ERR Most copies of a shard do not answer, so nobody can lead it. If they are gone for good, use CLUSTER RECOVER FORCE",
+            "ERR Most replicas of a shard do not answer, so nobody can lead it. If they are gone for good, use CLUSTER RECOVER FORCE",
         ));
     }
     for shard in shards {

@@ -85,7 +85,7 @@ fn check_home(view: &View, region: &str) -> Result<(), CommandError> {
     let topology = &view.topology;
     if !topology.at_home().any(|id| !view.unreachable.contains(&id)) {
         return error(format!(
-            "Home does not answer. If it is gone for good, CLUSTER PROMOTE {region} FORCE, said to a node there, has that region go \
+            "Home does not answer. If it is gone for good, CLUSTER PROMOTE {region} FORCE, sent to a node there, has that region go \
              on alone"
         ));
     }

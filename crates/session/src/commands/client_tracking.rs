@@ -84,7 +84,7 @@ pub fn tracking_among(
     tracking.check_size(limit)?;
     if tracking.on && session.port.standalone && lacks_a_replica(context) {
         return Err(CommandError::text(
-            "ERR CLIENT TRACKING at the standalone port needs a replica of every shard on this node: raise the number of copies to that of the nodes",
+            "ERR CLIENT TRACKING at the standalone port needs a replica of every shard on this node: raise the number of replicas to that of the nodes",
         ));
     }
     if tracking.scope == Scope::Broadcast {

@@ -43,7 +43,7 @@ pub const ROWS: &[Row] = &[Row::container("invalidations", SUBCOMMANDS).unbatche
 const SUBCOMMANDS: &[Row] = &[
     Row::new("subscribe", -2, subscribe).flags(OWN)
         .docs("connection", "8.0.0", "O(N) where N is the number of changes since the positions given.",
-            "Pushes which keys change, of all shards with a copy here: from positions on that were reached before, or from now on."),
+            "Pushes which keys change, of all shards with a replica here: from positions on that were reached before, or from now on."),
     Row::new("unsubscribe", 2, unsubscribe).flags(OWN)
         .docs("connection", "8.0.0", "O(1)", "Ends the pushes."),
     Row::new("ack", -3, acknowledge).flags(OWN)

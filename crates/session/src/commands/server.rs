@@ -40,7 +40,7 @@ pub const ROWS: &[Row] = &[
         .docs("server", "2.6.0", "O(1)", "Returns the node's time: Unix seconds, and microseconds in the second."),
     Row::new("role", 1, role).flags(Flags::NOSCRIPT.or(Flags::LOADING).or(Flags::STALE).or(Flags::FAST))
         .categories(&["@admin", "@dangerous"])
-        .docs("server", "2.8.12", "O(1)", "Returns the node's role, master, and the nodes that hold copies of what it leads."),
+        .docs("server", "2.8.12", "O(1)", "Returns the node's role, master, and the nodes that hold replicas of what it leads."),
     Row::new("lolwut", -1, lolwut).flags(Flags::READONLY.or(Flags::FAST))
         .docs("server", "5.0.0", "", "Returns slotcast's version."),
     Row::new("wait", 3, wait).unbatched(WAITS).categories(&["@connection"])
@@ -121,7 +121,7 @@ fn replicaof(
     }
     if !args.at(1).eq_ignore_ascii_case(b"no") || !args.at(2).eq_ignore_ascii_case(b"one") {
         return Err(CommandError::text(
-            "ERR A single node has no copies; a cluster keeps them (cluster-enabled yes). To copy a running Redis, use slotcast follow",
+            "ERR A single node has no replicas; a cluster keeps them (cluster-enabled yes). To copy a running Redis, use slotcast follow",
         ));
     }
     reply.ok();

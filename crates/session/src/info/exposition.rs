@@ -155,7 +155,7 @@ fn keys(facts: &Facts, invalidation_log: f64) -> Vec<Family> {
     vec![
         gauge("keys", "Keys that this node serves: summed over the nodes each counts once.", keys as f64),
         gauge("expiring_keys", "Those of them that expire.", expiring as f64),
-        gauge("memory_bytes", "Memory of all keys with a copy on this node.", facts.memory as f64),
+        gauge("memory_bytes", "Memory of all keys with a replica on this node.", facts.memory as f64),
         gauge("memory_limit_bytes", "How much it may be (maxmemory); 0: no limit.", facts.max_memory as f64),
         counter("hits", "Keys that reads looked up and found.", facts.hits),
         counter("misses", "Keys that reads looked up in vain.", facts.misses),
@@ -233,14 +233,14 @@ fn cluster(context: &Context) -> Vec<Family> {
             count(&|view| view.topology.shards.keys().filter(|shard| context.is_leaderless(view, **shard)).count())),
         counters("leaderless_seconds", "How long shards were without a leader, added up.",
             view.iter().map(|_| (Vec::new(), leaderless)).collect()),
-        gauges("under_replicated_shards", "Shards led here that lack a copy which answers and votes.",
+        gauges("under_replicated_shards", "Shards led here that lack a replica which answers and votes.",
             count(&|view| led.iter().filter(|(shard, led)| lacks_copies(view, shard, led)).count())),
         gauges("moving_slots", "Slots on their way to another shard.", 
             count(&|view| view.topology.migrations.left(&view.topology.slots))),
-        gauges("moving_copies", "Copies that others are to take the place of.",
+        gauges("moving_copies", "Replicas that are being replaced.",
             count(&|view| view.topology.shards.values().map(|shard| shard.leaving.len()).sum())),
-        gauges("replica_behind_entries", "Entries that another node's copy of a shard led here lacks.", behind.collect()),
-        gauges("copy_age_seconds", "How old this node's copy of a shard may be.", ages.collect()),
+        gauges("replica_behind_entries", "Entries that another node's replica of a shard led here lacks.", behind.collect()),
+        gauges("copy_age_seconds", "How old this node's replica of a shard may be.", ages.collect()),
         gauges("clock_skew_seconds", "How far this machine's clock is ahead of the time by which a shard's keys expire.", skews.collect()),
     ]
 }

@@ -46,7 +46,7 @@ impl Case<'_> {
             let shards = shards.join(", ");
             found.push((
                 State::Degraded,
-                format!("{living} of {wanted} copies live of these shards: {shards}. They are served, but {bears}."),
+                format!("{living} of {wanted} replicas live of these shards: {shards}. They are served, but {bears}."),
             ));
         }
         let unassigned = SLOTS - topology.slots.assigned();
@@ -67,10 +67,10 @@ impl Case<'_> {
             let lost = self.names(lost);
             let away = self.view.topology.away();
             let instead = away.keys().next().map(|region| {
-                format!(" If home is gone for good, CLUSTER PROMOTE {region} FORCE, said to a node there, goes on without it.")
+                format!(" If home is gone for good, CLUSTER PROMOTE {region} FORCE, sent to a node there, goes on without it.")
             });
             return format!(
-                "{what}: {living} of its {wanted} copies live, and it takes {needed}. Start {lost} again.{}",
+                "{what}: {living} of its {wanted} replicas live, and it takes {needed}. Start {lost} again.{}",
                 instead.unwrap_or_else(|| format!(" If they are gone for good, {RECOVER}."))
             );
         }
@@ -85,7 +85,7 @@ impl Case<'_> {
         }
         format!(
             "{what}: it has no leader. An election takes less than a second; if this stays so, the logs of {} say what \
-             they wait for. If most of its copies are lost for good, {RECOVER}.",
+             they wait for. If most of its replicas are lost for good, {RECOVER}.",
             self.names(&shard.voting().collect::<Vec<_>>())
         )
     }
@@ -100,7 +100,7 @@ impl Case<'_> {
         let lags = copies.filter(|copy| self.lives(copy.node) && (is_brought_up(copy) || copy.behind > LAGS));
         let sentence = |node, behind| {
             format!(
-                "The copy of shard {} on {node} is being brought up: it lacks {behind} entries. Wait for it before \
+                "The replica of shard {} on {node} is being brought up: it lacks {behind} entries. Wait for it before \
                      another node is stopped.",
                 id.0
             )
@@ -119,7 +119,7 @@ impl Case<'_> {
             let lacking: Vec<String> = lacking.map(|(id, _)| id.0.to_string()).collect();
             if !lacking.is_empty() {
                 let what = format!(
-                    "Region {region} has no copy that answers of these shards: {}",
+                    "Region {region} has no replica that answers of these shards: {}",
                     lacking.join(", ")
                 );
                 let why = "Until its nodes answer, or others there have taken over, they are read elsewhere";
@@ -197,7 +197,7 @@ impl Case<'_> {
         let groups: Vec<String> = groups.iter().map(GroupId::to_string).collect();
         (!groups.is_empty()).then(|| {
             format!(
-                "New copies do not vote yet in these groups: {}. Wait for them before a node is stopped.",
+                "New replicas do not vote yet in these groups: {}. Wait for them before a node is stopped.",
                 groups.join(", ")
             )
         })
@@ -215,7 +215,7 @@ impl Case<'_> {
             (
                 state,
                 format!(
-                    "These shards bear no loss of a node, which takes three copies on three nodes: {shards}."
+                    "These shards bear no loss of a node, which takes three replicas on three nodes: {shards}."
                 ),
             )
         })

@@ -261,7 +261,7 @@ mod tests {
         let mut view = view(&[2], 3);
         let health = examine(&view, &nodes);
         let slots = "Shard 2 (slots 5462-10922) is not served: it has no leader";
-        let copies = "2 of 3 copies live of these shards: 1, 3.";
+        let copies = "2 of 3 replicas live of these shards: 1, 3.";
         let silent = "h:7002 has not answered for 12 s. Start it again";
         assert_says(&health, State::Down, &[slots, copies, silent]);
         let lead = |shard, n| Change::Lead {
@@ -284,7 +284,7 @@ mod tests {
         let topology = std::sync::Arc::make_mut(&mut view.topology);
         topology.shards.retain(|shard, _| *shard == GroupId(2));
         let health = examine(&view, &nodes);
-        let lost = "1 of its 3 copies live, and it takes 2. Start h:7002, h:7003 again.";
+        let lost = "1 of its 3 replicas live, and it takes 2. Start h:7002, h:7003 again.";
         let silent =
             ["h:7002", "h:7003"].map(|name| format!("{name} has not answered for a moment. Start it again."));
         assert_says(

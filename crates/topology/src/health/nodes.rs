@@ -140,7 +140,7 @@ impl Case<'_> {
         let sentence = |id: &NodeId| {
             let left = topology.shards.values().filter(|shard| shard.member_on(*id).is_some()).count();
             format!(
-                "{} leaves the cluster: {left} copies are still there. Don't stop it before they are elsewhere.",
+                "{} leaves the cluster: {left} replicas are still there. Don't stop it before they are elsewhere.",
                 self.name(*id)
             )
         };
@@ -213,7 +213,7 @@ mod tests {
         nodes.insert(id(2), says(Report { disk, memory, ..leading(&[2]) }, 0));
         nodes.insert(id(3), says(Report { disk_trouble: Some("it is full".into()), ..leading(&[3]) }, -5000));
         let expected = [
-            "The copy of shard 1 on h:7003 is being brought up: it lacks 70 entries",
+            "The replica of shard 1 on h:7003 is being brought up: it lacks 70 entries",
             "The disk of h:7002 is nearly full: 1 MB free, and logs and snapshots may soon need 9 MB",
             "The keys on h:7002 take 96 MB of the 100 MB",
             "The disk of h:7003 takes nothing: it is full",

@@ -95,7 +95,7 @@ impl Case<'_> {
                 false => (State::Degraded, "Votes are moving to other zones. Wait for them"),
                 true => (
                     State::Good,
-                    "To survive it takes an odd number of copies, and running nodes with room in three zones",
+                    "To survive it takes an odd number of replicas, and running nodes with room in three zones",
                 ),
             };
             (state, format!("The loss of zone {zone} would stop {}. {advice}.", listed(&groups)))
@@ -140,19 +140,19 @@ fn waiting(
     let is_cache = sizes.limits.values().any(|limit| limit.evicts);
     let (what, remedy) = match wait {
         Wait::Takeover if is_cache => (
-            "Taking over a silent node's copies",
+            "Taking over a silent node's replicas",
             "Start or replace that node, or remove it with CLUSTER FORGET, for which the others evict keys",
         ),
         Wait::Takeover => {
-            ("Taking over a silent node's copies", "Start or replace that node, or raise maxmemory")
+            ("Taking over a silent node's replicas", "Start or replace that node, or raise maxmemory")
         }
-        Wait::Replica => ("Placing new copies", "Raise maxmemory, remove keys or add a node"),
+        Wait::Replica => ("Placing new replicas", "Raise maxmemory, remove keys or add a node"),
         Wait::ReplicaInZone => (
-            "Placing new copies",
+            "Placing new replicas",
             "In another zone they would survive less. Raise maxmemory, remove keys or add a node in the fullest zone",
         ),
         Wait::Zone => {
-            ("Spreading the copies", "Raise maxmemory, remove keys or add a node in the smallest zone")
+            ("Spreading the replicas", "Raise maxmemory, remove keys or add a node in the smallest zone")
         }
         Wait::Slots => ("Moving slots", "Raise maxmemory or remove keys"),
     };

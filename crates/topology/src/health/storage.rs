@@ -25,7 +25,7 @@ impl Case<'_> {
         }
         (!shards.is_empty()).then(|| {
             format!(
-                "These shards cannot store writes, as no majority of their copies has a working disk: {}. See to the disks of {}.",
+                "These shards cannot store writes, as no majority of their replicas has a working disk: {}. See to the disks of {}.",
                 shards.join(", "),
                 self.names(&troubled)
             )

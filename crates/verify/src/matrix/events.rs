@@ -295,7 +295,7 @@ impl Director<'_> {
         fleet.until("the replica is not found to differ", is_given_up).await?;
         let is_rebuilt = async || {
             let health = words(&ask(node.address, &["CLUSTER", "HEALTH"], HANG).await?).join(" ");
-            let named = format!("{} has given up a copy", node.address);
+            let named = format!("{} has given up a replica", node.address);
             (health.starts_with("good") && health.contains(&named)).then_some(())
         };
         fleet.until("the replica is not rebuilt", is_rebuilt).await

@@ -90,7 +90,7 @@ impl Readings {
             let shards: Vec<String> = writes.overdue.iter().map(|shard| shard.0.to_string()).collect();
             let sentence = match context.cluster {
                 Some(_) => format!(
-                    "has kept writes waiting for seconds in these shards: {}. Look at the disks of their copies, and for a slow command.",
+                    "has kept writes waiting for seconds in these shards: {}. Look at the disks of their replicas, and for a slow command.",
                     shards.join(", ")
                 ),
                 None => {

@@ -188,7 +188,7 @@ impl SnapshotDir {
     fn set_aside_where(&self, unusable: impl Fn(&Named) -> bool) -> Result<(), SnapshotError> {
         for file in self.files()?.into_iter().filter(unusable) {
             tracing::warn!(
-                "{} is of no use to this node's copy, and is set aside",
+                "{} is of no use to this node's replica, and is set aside",
                 self.disk.place(&file.name)
             );
             self.disk.set_aside(&file.name).map_err(|error| self.failed(&file.name, error))?;

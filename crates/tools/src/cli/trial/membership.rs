@@ -20,7 +20,7 @@ pub fn add(node: &Node, others: &[Node], launcher: &Launcher, is_dry: bool) -> R
     let probe = &launcher.probe;
     let member = serving(others, probe)?;
     if is_dry {
-        say("a node more gets an equal part of the copies, and of the slots if each node leads a shard");
+        say("another node gets an equal part of the replicas, and of the slots if each node leads a shard");
         return Ok(0);
     }
     let nodes = [others, slice::from_ref(node)].concat();
@@ -64,7 +64,7 @@ pub fn replace(node: &Node, nodes: &[Node], launcher: &Launcher, is_dry: bool) -
     let number = node.number;
     if is_dry {
         say(format_args!(
-            "node {number} is stopped and {} removed; an empty node gets its place, and its copies from the others",
+            "node {number} is stopped and {} removed; an empty node gets its place, and its replicas from the others",
             node.dir.display()
         ));
         return Ok(0);
