@@ -15,7 +15,8 @@ use crate::platform::figures::{Running, Vitals};
 
 pub const HAS_ALLOCATOR_THREAD: bool = true;
 
-pub const MAX_OPEN_FILES: u64 = u64::MAX;
+/// A descriptor is a C `int`.
+pub const MAX_OPEN_FILES: u64 = i32::MAX as u64;
 
 /// Clock ticks a second in `/proc/self/stat`: Linux's USER_HZ, the same on every architecture we build for.
 const TICKS: f64 = 100.0;
