@@ -5,7 +5,7 @@ FROM rust:1.95-bookworm AS build
 ARG PGO=yes
 # The tools of scripts/pgo. Should one of them not install, scripts/build-server says so and builds without a profile.
 RUN case "$PGO" in \
-        yes) apt-get update && apt-get install --yes --no-install-recommends openssl procps python3; \
+        yes) apt-get update && apt-get install --yes --no-install-recommends openssl python3; \
             rustup component add llvm-tools || true ;; \
         no) ;; \
         *) echo "PGO must be yes or no" >&2; exit 1 ;; \

@@ -40,9 +40,9 @@ def test_a_package_names_missing_tools_and_builds_without(tmp_path: Path) -> Non
         assert all(words in said for words in (WARNING, *reasons)), said
 
     expect_fallback("llvm-profdata of LLVM 22 is missing", FAKE_LLVM="14")
-    for name in ("llvm-profdata", "openssl", "ps", "taskset", "../lib/libprofiler_builtins-0.rlib"):
+    for name in ("llvm-profdata", "openssl", "taskset", "../lib/libprofiler_builtins-0.rlib"):
         (checkout.programs / name).unlink()
-    expect_fallback("rustup component add llvm-tools", "openssl is missing", "procps", "taskset is missing", "profiler runtime")
+    expect_fallback("rustup component add llvm-tools", "openssl is missing", "taskset is missing", "profiler runtime")
     refused = checkout.shell("scripts/pgo")
     assert refused.returncode == 1 and "llvm-profdata" in refused.stderr and not checkout.calls("builds"), refused
     (checkout.programs / "python3").unlink()

@@ -10,7 +10,7 @@ import sys
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
-REAL = ("bash", "cat", "chmod", "cp", "dirname", "gzip", "install", "mkdir", "mktemp", "openssl", "ps", "realpath", "rm", "sed", "sh",
+REAL = ("bash", "cat", "chmod", "cp", "dirname", "gzip", "install", "mkdir", "mktemp", "openssl", "realpath", "rm", "sed", "sh",
         "tar", "taskset", "uname")
 FAKES = {
     "rustc": """
