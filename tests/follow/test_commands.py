@@ -234,8 +234,12 @@ def test_the_url_may_name_a_sentinel_port() -> None:
     target.nodes[0].words += ["--sentinel-port", port]
     target.nodes[0].restart()
     target.wait_serving()
-    with Exact(port) as sentinel:
-        wait("it names a master", lambda: sentinel.call("SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster"))
+
+    def master() -> object:
+        with Exact(port) as sentinel:  # A Sentinel that knows no master yet closes the connection.
+            return sentinel.call("SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster")
+
+    wait("it names a master", master)
     caught_up(source, target, follow(source, f"127.0.0.1:{port}"))
 
 
