@@ -349,6 +349,10 @@ impl Budget {
 
     /// Has the task that evicts look, unless it does anyway.
     pub fn wake(&self) {
+        // That task would evict nothing and wake the writes, which would wake it again.
+        if self.is_provisional.load(Relaxed) {
+            return;
+        }
         if !self.is_watched.load(Relaxed) && !self.is_watched.swap(true, Relaxed) {
             self.changed.notify_one();
         }
