@@ -24,11 +24,6 @@ queue() {
     { printf '%q ' run_step "$@"; echo; } >> "$scratch/lane.$2"
 }
 
-# hold LANE OTHER: the lane's further steps wait until the other lane has ended.
-hold() {
-    printf 'while [ -e %q ]; do sleep 1; done\n' "$scratch/lane.$2" >> "$scratch/lane.$1"
-}
-
 # Runs the lanes side by side, and each one's steps in turn. Returns when all have ended; fails if any step so far has.
 run_lanes() {
     local lane log pid pids=
@@ -38,7 +33,7 @@ run_lanes() {
         sync # Else the nodes' first disk writes wait for all that a build has left.
         set -m # Each lane gets a process group, which can be ended whole.
         for lane in "$@"; do
-            (trap 'rm "$lane"' EXIT; (eval "$(cat "$lane")")) < /dev/null &
+            (eval "$(cat "$lane")") < /dev/null &
             pids+=" $!"
             echo $! >> "$scratch/groups"
         done
@@ -49,7 +44,7 @@ run_lanes() {
         while read -r log; do cat "$log"; done < "$scratch/unshown"
         : > "$scratch/unshown"
         : > "$scratch/groups"
-        rm -f "$@"
+        rm "$@"
     fi
     [ ! -s "$scratch/failures" ]
 }
