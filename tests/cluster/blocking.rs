@@ -1,6 +1,6 @@
 //! Commands that wait for an element, where elements come through the log and leaderships move.
 
-use std::time::{Duration, Instant};
+use slotcast_testkit::poll;
 
 use crate::nodes::{Cluster, Connection, LIMIT, ask};
 
@@ -11,11 +11,8 @@ fn who_waits_is_served_through_the_log_and_follows_the_leadership() {
     let leads = |port: &&u16| ask(**port, &["LLEN", "queue"]).unwrap() == ":0";
     let leader = *cluster.ports.iter().find(leads).unwrap();
     let blocked = |port: u16, count: usize| {
-        let begun = Instant::now();
-        while !ask(port, &["INFO", "clients"]).unwrap().contains(&format!("blocked_clients:{count}\r")) {
-            assert!(begun.elapsed() < LIMIT, "{}", ask(port, &["CLIENT", "LIST"]).unwrap());
-            std::thread::sleep(Duration::from_millis(5));
-        }
+        let clients = || ask(port, &["INFO", "clients"]).unwrap();
+        poll::value(LIMIT, clients, |info| info.contains(&format!("blocked_clients:{count}\r")));
     };
     let waits = |port: u16, count: usize| {
         let mut client = Connection::open(port);

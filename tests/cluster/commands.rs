@@ -1,7 +1,6 @@
 //! What commands do over several copies that the golden scripts, on one, cannot show.
 
-use std::time::{Duration, Instant};
-
+use slotcast_testkit::poll;
 use slotcast_wire::slot::slot_of;
 
 use crate::nodes::{Cluster, Connection, LIMIT, ask};
@@ -11,16 +10,12 @@ fn expired_fields_go_on_every_copy_and_take_the_key_along() {
     let cluster = Cluster::start("fields", &["--durability", "memory"]);
     let slot = slot_of(b"h").to_string();
     let until_all_hold = |keys: &str| {
-        let begun = Instant::now();
         let held = |port: &u16| {
             let mut copy = Connection::open(*port);
             assert_eq!(copy.ask("READONLY"), "+OK");
             copy.ask(&format!("CLUSTER COUNTKEYSINSLOT {slot}")) == keys
         };
-        while !cluster.ports.iter().all(held) {
-            assert!(begun.elapsed() < LIMIT, "the copies never hold {keys}");
-            std::thread::sleep(Duration::from_millis(20));
-        }
+        poll::until(LIMIT, &format!("the copies hold {keys}"), || cluster.ports.iter().all(held));
     };
     assert_eq!(cluster.ask(&["HSET", "h", "a", "1", "b", "2"]), ":2");
     until_all_hold(":1");
@@ -51,9 +46,6 @@ fn a_transaction_of_which_a_command_found_no_leader_is_refused_whole() {
     let mut client = Connection::open(cluster.ports[0]);
     assert_eq!(client.ask("MULTI"), "+OK");
     [1, 2].into_iter().for_each(|n| cluster.kill(n));
-    let begun = Instant::now();
-    while !client.ask("SET a 1").starts_with("-CLUSTERDOWN") {
-        assert!(begun.elapsed() < LIMIT, "it goes on without a majority");
-    }
+    poll::spin(LIMIT, "it stops without a majority", || client.ask("SET a 1").starts_with("-CLUSTERDOWN"));
     assert!(client.ask("EXEC").starts_with("-EXECABORT"));
 }

@@ -60,12 +60,8 @@ fn a_disk_error_on_all_nodes_takes_no_copy_away() {
         (0..NODES).for_each(|n| cluster.kill(n));
         obstacles.iter().for_each(|path| std::fs::create_dir(path).unwrap());
         (0..NODES).for_each(|n| cluster.run(n));
-        let begun = Instant::now();
-        while (0..NODES).any(|n| cluster.log(n).matches("the disk below dir has failed (").count() < failures)
-        {
-            assert!(begun.elapsed() < LIMIT, "{}", cluster.log(0));
-            std::thread::sleep(Duration::from_millis(20));
-        }
+        let has_failed = |n| cluster.log(n).matches("the disk below dir has failed (").count() >= failures;
+        cluster.eventually("every disk has failed", || (0..NODES).all(has_failed));
         (0..NODES).for_each(|n| cluster.kill(n));
         obstacles.iter().for_each(|path| std::fs::remove_dir(path).unwrap());
         (0..NODES).for_each(|n| cluster.run(n));

@@ -3,11 +3,12 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use slotcast_testkit::poll;
 use slotcast_wire::frame::Frame;
 
 use crate::full_cache_cases as cases;
 use crate::full_cache_client::{Cache, FOR_AN_HOUR, MB, VALUE, at_last, figure, is_ok, named};
-use crate::nodes::{Cluster, NODES};
+use crate::nodes::{Cluster, LIMIT, NODES};
 
 pub const ONE_SHARD: [&str; 2] = ["--cluster-shards", "1"];
 
@@ -24,13 +25,9 @@ pub fn tag_led_by(cache: &mut Cache, port: u16) -> String {
 
 /// The number of the node that leads the only shard.
 pub fn leader(cache: &mut Cache) -> usize {
-    let mut found = None;
-    at_last(|| {
-        let ports = cache.ports.clone();
-        found = ports.iter().position(|port| cache.ask(*port, &["EXISTS", "absent"]) == Frame::Integer(0));
-        found.map(drop).ok_or("nobody leads".into())
-    });
-    found.unwrap()
+    let ports = cache.ports.clone();
+    let mut leads = |port: &u16| cache.ask(*port, &["EXISTS", "absent"]) == Frame::Integer(0);
+    poll::within(LIMIT, || ports.iter().position(&mut leads).ok_or("nobody leads".into()))
 }
 
 fn on_a_cluster(name: &str, flags: &[&str], case: impl FnOnce(&mut Cache)) {

@@ -145,14 +145,8 @@ fn the_exit_code_of_status_says_how_the_cluster_is() {
     let (code, said) = cluster.run(&["--flags=--hz 1", "up"]);
     assert!(code == Some(1) && said.contains("other settings, and keep them: 1, 2, 3"), "{said}");
     let until = |wanted: i32, sentence: &str| {
-        let begun = Instant::now();
-        loop {
-            let (code, said) = cluster.run(&["status"]);
-            if code == Some(wanted) && said.contains(sentence) {
-                return;
-            }
-            assert!(begun.elapsed() < LIMIT, "{code:?}: {said}");
-        }
+        let status = || cluster.run(&["status"]);
+        poll::value(LIMIT, status, |(code, said)| *code == Some(wanted) && said.contains(sentence));
     };
     until(0, "all 16384 slots are served");
     cluster.run(&["kill", "3"]);

@@ -6,6 +6,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use slotcast_testkit::client::Client;
+use slotcast_testkit::poll;
 use slotcast_testkit::proxy::loopback;
 use slotcast_wire::frame::Frame;
 use slotcast_wire::invalidation::{Push, Reason, read_push, read_stamp};
@@ -14,6 +15,7 @@ use slotcast_wire::slot::slot_of;
 
 use crate::migrations::{has_slots, migrate};
 use crate::nodes::{Cluster, LIMIT, NODES, ask};
+use crate::standalone::leader;
 use crate::writer::MOVED;
 
 /// A RESP3 connection.
@@ -29,15 +31,11 @@ impl Stream {
     /// Subscribes at a node that has a copy of every shard, once it has opened them; the status of each shard and where
     /// it begins.
     fn subscribe(port: u16, rest: &str) -> (Stream, BTreeMap<u32, (String, Position)>) {
-        let begun = Instant::now();
-        loop {
+        poll::within(LIMIT, || {
             let (stream, shards) = Self::try_subscribe(port, rest);
-            if !shards.is_empty() && shards.values().all(|(status, _)| status != "notserved") {
-                return (stream, shards);
-            }
-            assert!(begun.elapsed() < LIMIT, "{shards:?}");
-            std::thread::sleep(Duration::from_millis(20));
-        }
+            let is_served = !shards.is_empty() && shards.values().all(|(status, _)| status != "notserved");
+            if is_served { Ok((stream, shards)) } else { Err(format!("{shards:?}")) }
+        })
     }
 
     fn try_subscribe(port: u16, rest: &str) -> (Stream, BTreeMap<u32, (String, Position)>) {
@@ -99,20 +97,6 @@ fn positions(shards: &BTreeMap<u32, (String, Position)>) -> BTreeMap<u32, Positi
 
 fn from(at: &BTreeMap<u32, Position>) -> String {
     at.values().fold("FROM".to_owned(), |text, position| format!("{text} {position}"))
-}
-
-/// The port of a key's leader.
-fn leader(cluster: &Cluster, key: &str) -> usize {
-    let begun = Instant::now();
-    loop {
-        for n in 0..NODES {
-            if ask(cluster.ports[n], &["EXISTS", key]).is_ok_and(|answer| answer.starts_with(':')) {
-                return n;
-            }
-        }
-        assert!(begun.elapsed() < LIMIT, "nobody leads");
-        std::thread::sleep(Duration::from_millis(10));
-    }
 }
 
 #[test]
@@ -258,11 +242,7 @@ fn ordinary_clients_read_the_log_as_a_stream_and_go_on_at_another_node() {
     let port = cluster.ports[home];
     let writer = std::thread::spawn(move || {
         // The stream of the other connection is silent: it waits.
-        let begun = Instant::now();
-        while !ask(port, &["CLIENT", "LIST"]).unwrap().contains("cmd=xread") {
-            assert!(begun.elapsed() < LIMIT, "nobody reads");
-            std::thread::sleep(Duration::from_millis(10));
-        }
+        poll::until(LIMIT, "it reads", || ask(port, &["CLIENT", "LIST"]).unwrap().contains("cmd=xread"));
         ask(port, &["SET", "{tag}:2", "x"]).unwrap()
     });
     next(&mut client, "{tag}:2");

@@ -21,11 +21,8 @@ const GAP: Duration = Duration::from_millis(1000);
 
 /// Who leads the shard of a key, once every shard is led at its home.
 fn leader(cluster: &Cluster, key: &str) -> u16 {
-    let begun = Instant::now();
-    while !ask(cluster.ports[0], &["CLUSTER", "INFO"]).is_ok_and(|text| text.contains("cluster_size:3")) {
-        assert!(begun.elapsed() < LIMIT, "leaderships do not come home");
-        thread::sleep(Duration::from_millis(20));
-    }
+    let info = || ask(cluster.ports[0], &["CLUSTER", "INFO"]).unwrap_or_default();
+    cluster.eventually("leaderships come home", || info().contains("cluster_size:3"));
     let leads = |port: &&u16| ask(**port, &["SET", key, "small"]).is_ok_and(|reply| reply == "+OK");
     *cluster.ports.iter().find(leads).unwrap()
 }

@@ -3,6 +3,8 @@
 use std::process::Command;
 use std::time::{Duration, Instant};
 
+use slotcast_testkit::poll;
+
 use crate::nodes::{Cluster, LIMIT, ask};
 use crate::writer::{MOVED, Writer, Written, keys};
 
@@ -30,15 +32,9 @@ pub fn has_slots(cluster: &Cluster, n: usize) {
 
 /// Asks for the slots to go from a node to another.
 pub fn migrate(cluster: &Cluster, from: usize, to: usize) {
-    let (to, last, begun) = (id(cluster.ports[to]), (MOVED - 1).to_string(), Instant::now());
-    loop {
-        let words = ["CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", "0", &last, "NODE", &to];
-        match ask(cluster.ports[from], &words).unwrap().as_str() {
-            "+OK" => return,
-            other => assert!(begun.elapsed() < LIMIT, "{other}"),
-        }
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    let (to, last) = (id(cluster.ports[to]), (MOVED - 1).to_string());
+    let words = ["CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", "0", &last, "NODE", &to];
+    poll::value(LIMIT, || ask(cluster.ports[from], &words).unwrap(), |reply| reply == "+OK");
 }
 
 #[test]

@@ -2,6 +2,8 @@
 
 use std::time::{Duration, Instant};
 
+use slotcast_testkit::poll;
+
 use crate::migrations::migrate;
 use crate::nodes::{Cluster, Connection, LIMIT, ask, is_arranged};
 use crate::writer::{MOVED, Writer, keys};
@@ -134,15 +136,8 @@ fn another_region_is_promoted_while_clients_write_and_back() {
 
 /// Has a region go on alone as soon as home has been silent for long enough; the reply.
 fn force(cluster: &Cluster, by: usize) -> Vec<String> {
-    let begun = Instant::now();
-    loop {
-        let reply = lines(cluster.ports[by], "CLUSTER PROMOTE us FORCE");
-        if reply.first().is_some_and(|line| line.starts_with('*')) {
-            return reply;
-        }
-        assert!(begun.elapsed() < LIMIT, "{reply:?}");
-        std::thread::sleep(Duration::from_millis(50));
-    }
+    let promote = || lines(cluster.ports[by], "CLUSTER PROMOTE us FORCE");
+    poll::value(LIMIT, promote, |reply| reply.first().is_some_and(|line| line.starts_with('*')))
 }
 
 #[test]

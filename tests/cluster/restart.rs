@@ -115,11 +115,8 @@ fn a_node_whose_log_is_damaged_or_gone_is_brought_up_by_the_others() {
     }
     assert!(cluster.log(2).contains("begins a new life, empty"), "{}", cluster.log(2));
     // What it was brought up with is all it can show.
-    let begun = Instant::now();
-    while cluster.log(2).matches("shard-3: this node leads now").count() < 2 {
-        assert!(begun.elapsed() < LIMIT, "leadership does not come home");
-        std::thread::sleep(Duration::from_millis(50));
-    }
+    let leads_again = || cluster.log(2).matches("shard-3: this node leads now").count() >= 2;
+    cluster.eventually("leadership comes home", leads_again);
     cluster.has(0..50);
 }
 

@@ -1,22 +1,18 @@
 //! Scripts in a cluster: the leader runs them, and every copy comes to the same.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
+
+use slotcast_testkit::poll;
 
 use crate::nodes::{Cluster, Connection, LIMIT, ask};
 
 /// What a node itself answers, as soon as it can.
 fn answer(port: u16, words: &[&str]) -> String {
-    let begun = Instant::now();
-    loop {
-        let answer = ask(port, words);
-        let is_late =
-            |answer: &String| answer.starts_with("-UNCERTAIN") || answer.starts_with("-CLUSTERDOWN");
-        match answer {
-            Ok(answer) if !is_late(&answer) => return answer,
-            _ => assert!(begun.elapsed() < LIMIT, "{words:?}: {answer:?}"),
-        }
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    let is_late = |answer: &str| answer.starts_with("-UNCERTAIN") || answer.starts_with("-CLUSTERDOWN");
+    poll::within(LIMIT, || match ask(port, words) {
+        Ok(answer) if !is_late(&answer) => Ok(answer),
+        other => Err(format!("{words:?}: {other:?}")),
+    })
 }
 
 /// What a copy holds, as it says itself: 40 digits, or why not.
@@ -52,13 +48,9 @@ fn copies_come_to_the_same_also_when_the_leader_dies() {
     (10..15).for_each(|n| run(&cluster, n));
     for key in keys {
         assert_eq!(cluster.ask(&["HLEN", key]), ":15");
-        let begun = Instant::now();
         let all_say =
             |sha: String| sha.len() == 40 && cluster.ports.iter().all(|port| held(*port, key) == sha);
-        while !all_say(held(cluster.ports[0], key)) {
-            assert!(begun.elapsed() < LIMIT, "copies of {key} differ");
-            std::thread::sleep(Duration::from_millis(20));
-        }
+        cluster.eventually(&format!("copies of {key} agree"), || all_say(held(cluster.ports[0], key)));
     }
 }
 

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use slotcast_testkit::client::{Client, connect};
+use slotcast_testkit::poll;
 use slotcast_wire::args::OwnedArgs;
 
 use crate::nodes::{Cluster, LIMIT, is_arranged};
@@ -306,11 +307,7 @@ fn competing_scripts_wait_for_no_shard_that_was_merged_away() {
     let arrange = || {
         for shards in ["6", "2"].repeat(15) {
             assert_eq!(connect(port).ask(&format!("CLUSTER ARRANGE SHARDS {shards}")), "OK");
-            let begun = Instant::now();
-            while connect(port).ask("CLUSTER ARRANGE") != "(empty array)" {
-                assert!(begun.elapsed() < LIMIT, "there are not {shards} shards");
-                std::thread::sleep(Duration::from_millis(10));
-            }
+            poll::value(LIMIT, || connect(port).ask("CLUSTER ARRANGE"), |steps| steps == "(empty array)");
         }
     };
     let counted: u64 = std::thread::scope(|scope| {

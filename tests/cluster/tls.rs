@@ -10,6 +10,7 @@ use slotcast_near_cache::cache::NearCache;
 use slotcast_near_cache::options::Options;
 use slotcast_testkit::authority::{Authority, Identity, directory};
 use slotcast_testkit::client::read_some;
+use slotcast_testkit::poll;
 
 use crate::nodes::{Cluster, LIMIT, NODES, ask};
 
@@ -29,6 +30,13 @@ fn ask_secure(port: u16, config: &Arc<ClientConfig>, request: &str) -> Result<St
     let mut reply = vec![0; 8 << 10];
     let length = read_some(&mut stream, &mut reply).map_err(|error| error.to_string())?;
     Ok(String::from_utf8_lossy(&reply[..length]).into_owned())
+}
+
+#[track_caller]
+fn until_all_are_listed(asked: u16, config: &Arc<ClientConfig>, ports: &[u16]) {
+    let lists_all = |slots: &str| ports.iter().all(|port| slots.contains(&format!(":{port}\r\n")));
+    let slots = || ask_secure(asked, config, "CLUSTER SLOTS");
+    poll::value(LIMIT, slots, |slots| slots.as_deref().is_ok_and(lists_all));
 }
 
 #[test]
@@ -61,12 +69,7 @@ fn clients_with_tls_are_sent_to_ports_with_tls_also_through_a_failover() {
     };
     set(0..20);
     // On a busy machine a node may seem gone for a moment, and another is listed in its place.
-    let since = Instant::now();
-    let lists_all = |slots: &str| secure.iter().all(|port| slots.contains(&format!(":{port}\r\n")));
-    while !ask_secure(secure[1], &client, "CLUSTER SLOTS").is_ok_and(|slots| lists_all(&slots)) {
-        assert!(since.elapsed() < LIMIT, "{:?}", ask_secure(secure[1], &client, "CLUSTER SLOTS"));
-        std::thread::sleep(Duration::from_millis(50));
-    }
+    until_all_are_listed(secure[1], &client, &secure);
     let nodes = ask_secure(secure[1], &client, "CLUSTER NODES").unwrap();
     assert!(secure.iter().all(|port| nodes.contains(&format!(":{port}@"))), "{nodes}");
     let plain = ask(cluster.ports[1], &["CLUSTER", "NODES"]).unwrap();
@@ -92,14 +95,8 @@ fn a_node_whose_certificate_another_ca_has_signed_stays_out_and_both_sides_say_s
     let theirs = flags(&stranger, &other).iter().map(|flag| (*flag).to_owned()).collect();
     let ours = std::mem::replace(&mut cluster.flags, theirs);
     cluster.run(2);
-    let since = Instant::now();
-    let said = |cluster: &Cluster, n, words: &str| cluster.log(n).contains(words);
-    while !said(&cluster, 0, "no CA that this node believes")
-        || !said(&cluster, 2, "no CA that this node believes")
-    {
-        assert!(since.elapsed() < LIMIT, "{}\n{}", cluster.log(0), cluster.log(2));
-        std::thread::sleep(Duration::from_millis(50));
-    }
+    let refuses = |n| cluster.log(n).contains("no CA that this node believes");
+    cluster.eventually("both refuse the other", || refuses(0) && refuses(2));
     cluster.write(10..20);
     cluster.kill(2);
     cluster.flags = ours;
@@ -123,11 +120,7 @@ async fn a_cluster_gets_tls_node_by_node_and_a_near_cache_then_speaks_it() {
     }
     let client = ca.client(Some(&me));
     let (since, first) = (Instant::now(), secure[0]);
-    let lists_all = |slots: String| secure.iter().all(|port| slots.contains(&format!(":{port}\r\n")));
-    while !ask_secure(first, &client, "CLUSTER SLOTS").is_ok_and(lists_all) {
-        assert!(since.elapsed() < LIMIT, "{:?}", ask_secure(first, &client, "CLUSTER SLOTS"));
-        std::thread::sleep(Duration::from_millis(50));
-    }
+    until_all_are_listed(first, &client, &secure);
     let options = Options { tls: Some(client), ..Options::new([format!("127.0.0.1:{first}")]) };
     let cache = NearCache::connect(options).await.unwrap();
     for n in 0..30 {

@@ -4,6 +4,7 @@
 use std::time::{Duration, Instant};
 
 use slotcast_testkit::client::Client;
+use slotcast_testkit::poll;
 use slotcast_testkit::proxy::loopback;
 use slotcast_wire::frame::Frame;
 
@@ -55,11 +56,7 @@ impl Tracking {
 
     /// Reads a key until the node answers with its value; what was told before is of no interest any more.
     fn read(&mut self, key: &str, value: &str) {
-        let begun = Instant::now();
-        while self.ask(&format!("GET {key}")) != format!("\"{value}\"") {
-            assert!(begun.elapsed() < LIMIT, "{key} is not read");
-            std::thread::sleep(Duration::from_millis(20));
-        }
+        poll::value(LIMIT, || self.ask(&format!("GET {key}")), |reply| *reply == format!("\"{value}\""));
         self.told.clear();
     }
 

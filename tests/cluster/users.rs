@@ -80,10 +80,7 @@ fn a_user_made_on_one_node_is_bounded_on_all_and_after_a_restart() {
     (0..NODES).for_each(|n| cluster.kill(n));
     (0..NODES).for_each(|n| cluster.run(n));
     for port in &ports {
-        let begun = Instant::now();
-        while ask(*port, &["PING"]).is_err() {
-            assert!(begun.elapsed() < LIMIT, "the node does not answer");
-        }
+        poll::spin(LIMIT, "the node answers", || ask(*port, &["PING"]).is_ok());
         until(*port, "PING", "PING", "-NOAUTH");
         until(*port, "AUTH bob pw", "SET a 1", "-NOPERM");
         until(*port, "AUTH bob pw", "PING", "+PONG");
@@ -107,10 +104,7 @@ fn a_user_made_on_one_node_is_bounded_on_all_and_after_a_restart() {
     });
     (0..NODES).for_each(|n| until(ports[n], "AUTH boss pw", "ACL SETUSER many", "+OK"));
     boss.send("ACL GETUSER many\r\n");
-    let begun = Instant::now();
-    while !boss.line().starts_with('~') {
-        assert!(begun.elapsed() < LIMIT);
-    }
+    poll::spin(LIMIT, "the patterns are listed", || boss.line().starts_with('~'));
 }
 
 #[tokio::test]
@@ -145,10 +139,7 @@ async fn a_near_cache_logs_in_and_keeps_what_its_user_may_read() {
 
 /// A connection to a node that has just been started, and its answer to a first request.
 fn early(port: u16, request: &str, expected: &str) -> Connection {
-    let begun = Instant::now();
-    while ask(port, &["PING"]).is_err() {
-        assert!(begun.elapsed() < LIMIT, "the node does not answer");
-    }
+    poll::spin(LIMIT, "the node answers", || ask(port, &["PING"]).is_ok());
     let mut connection = Connection::open(port);
     assert_eq!(connection.ask(request), expected, "{request}");
     connection

@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use crate::figures::figure;
 use slotcast_testkit::client::{Client, LIMIT};
+use slotcast_testkit::poll;
 
 use crate::node::Node;
 
@@ -17,10 +18,7 @@ fn waiting(node: &Node, other: &mut Client, n: u64, request: &str) -> Client {
 
 /// Until so many connections wait.
 fn wait_for(other: &mut Client, n: u64) {
-    let since = Instant::now();
-    while figure(other, "clients", "blocked_clients") != n {
-        assert!(since.elapsed() < LIMIT, "not {n}: {}", other.ask("CLIENT LIST"));
-    }
+    poll::spin(LIMIT, &format!("{n} are blocked"), || figure(other, "clients", "blocked_clients") == n);
 }
 
 fn text(client: &mut Client) -> String {

@@ -1,8 +1,9 @@
 //! Figures that operators and dashboards read.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use slotcast_testkit::client::{Client, LIMIT};
+use slotcast_testkit::poll;
 
 use crate::node::Node;
 use crate::{operator_cases, request_cases};
@@ -63,14 +64,8 @@ fn a_request_half_sent_shows_in_its_connections_line() {
     let (mut slow, mut other) = (node.connect(), node.connect());
     slow.ask("CLIENT SETNAME slow");
     slow.send(b"*2\r\n$4\r\nECHO\r\n$9\r\nhalf");
-    let since = Instant::now();
-    while !other
-        .ask("CLIENT LIST")
-        .lines()
-        .any(|line| line.contains("name=slow") && line.contains(" qbuf=22 "))
-    {
-        assert!(since.elapsed() < LIMIT, "{}", other.ask("CLIENT LIST"));
-    }
+    let has_half = |line: &str| line.contains("name=slow") && line.contains(" qbuf=22 ");
+    poll::value(LIMIT, || other.ask("CLIENT LIST"), |list| list.lines().any(has_half));
 }
 
 #[test]

@@ -2,9 +2,10 @@
 
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use slotcast_testkit::client::LIMIT;
+use slotcast_testkit::poll;
 
 use crate::node::Node;
 
@@ -16,16 +17,11 @@ const LFU: [&str; 4] = ["--maxmemory-policy", "allkeys-lfu", "--lfu-decay-time",
 fn first_replies(name: &str, flags: &[&str], requests: &str) -> String {
     let path = std::env::temp_dir().join(format!("slotcast-{name}-{}.sock", std::process::id()));
     let flags = [flags, &["--unixsocket", path.to_str().unwrap()]].concat();
-    let (since, mut replies) = (Instant::now(), String::new());
+    let mut replies = String::new();
     std::thread::scope(|scope| {
         let node = scope.spawn(|| Node::start(&flags));
-        let mut stream = loop {
-            match UnixStream::connect(&path) {
-                Ok(stream) => break stream,
-                Err(error) => assert!(since.elapsed() < LIMIT, "{error}"),
-            }
-            std::thread::sleep(Duration::from_micros(100));
-        };
+        let connect = || UnixStream::connect(&path).map_err(|error| error.to_string());
+        let mut stream = poll::every(Duration::from_micros(100), LIMIT, connect);
         stream.set_read_timeout(Some(LIMIT)).unwrap();
         stream.write_all(format!("{requests}QUIT\r\n").as_bytes()).unwrap();
         stream.read_to_string(&mut replies).unwrap();

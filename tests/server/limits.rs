@@ -3,6 +3,7 @@
 use std::io::{ErrorKind, Write};
 use std::time::{Duration, Instant};
 
+use slotcast_testkit::poll;
 use slotcast_wire::args::OwnedArgs;
 
 use crate::configuration::Folder;
@@ -27,10 +28,7 @@ fn a_client_beyond_maxclients_is_told_so() {
     assert!(third.next().expect("a reply").to_string().contains("ERR max number of clients reached"));
     assert_eq!(third.next(), None);
     drop(first);
-    let since = Instant::now();
-    while node.connect().ask("PING") != "PONG" {
-        assert!(since.elapsed() < LIMIT, "the place of a client that left is not given away");
-    }
+    poll::spin(LIMIT, "its place is given away", || node.connect().ask("PING") == "PONG");
 }
 
 #[test]
@@ -98,10 +96,7 @@ fn a_reply_beyond_the_output_limit_closes_the_connection() {
     }
     let mut greedy = node.connect();
     greedy.send(b"MGET k0 k1 k2 k3 k4 k5 k6 k7\r\n");
-    let since = Instant::now();
-    while client.ask("CLIENT LIST").matches("id=").count() > 1 {
-        assert!(since.elapsed() < LIMIT, "it is still there");
-    }
+    poll::spin(LIMIT, "it is gone", || client.ask("CLIENT LIST").matches("id=").count() <= 1);
 }
 
 #[test]

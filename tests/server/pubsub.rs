@@ -3,6 +3,7 @@
 use std::time::Instant;
 
 use slotcast_testkit::client::{Client, LIMIT};
+use slotcast_testkit::poll;
 use slotcast_wire::args::OwnedArgs;
 use slotcast_wire::frame::Frame;
 
@@ -49,10 +50,7 @@ fn a_message_reaches_every_subscription_in_its_protocol() {
     assert!(stats.contains("pubsub_channels:1") && stats.contains("pubsub_patterns:1"), "{stats}");
     assert!(stats.contains("pubsubshard_channels:1"), "{stats}");
     drop((plain, modern));
-    let since = Instant::now();
-    while publisher.ask("PUBLISH news gone") != "(integer) 0" {
-        assert!(since.elapsed() < LIMIT, "subscribers that have left are still counted");
-    }
+    poll::spin(LIMIT, "no subscriber is counted", || publisher.ask("PUBLISH news gone") == "(integer) 0");
 }
 
 #[test]
@@ -168,10 +166,7 @@ fn a_subscriber_beyond_the_soft_limit_for_its_time_is_closed() {
         publisher.send(publish.encoded());
         assert_eq!(publisher.next().expect("a reply").to_string(), "(integer) 1", "there is no hard limit");
     }
-    let since = Instant::now();
-    while publisher.ask("PUBLISH c m") != "(integer) 0" {
-        assert!(since.elapsed() < LIMIT, "it is still there");
-    }
+    poll::spin(LIMIT, "it is gone", || publisher.ask("PUBLISH c m") == "(integer) 0");
 }
 
 #[test]

@@ -3,12 +3,10 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
-use std::time::Instant;
 
-use slotcast_testkit::client::LIMIT;
 use slotcast_wire::args::OwnedArgs;
 
-use crate::node::Node;
+use crate::node::{Node, until};
 
 /// An empty directory of a test's own.
 pub fn folder(name: &str) -> String {
@@ -87,11 +85,7 @@ fn it_saves_by_itself_when_a_point_is_reached() {
     let dir = folder("points");
     let node = Node::start(&["--dir", &dir, "--save", "1 2"]);
     node.connect().ask("MSET a 1 b 2");
-    let (file, since) = (Path::new(&dir).join("dump.rdb"), Instant::now());
-    while !file.exists() {
-        assert!(since.elapsed() < LIMIT, "nothing is saved");
-        std::thread::sleep(std::time::Duration::from_millis(20));
-    }
+    until("it is saved", || Path::new(&dir).join("dump.rdb").exists());
 }
 
 #[test]

@@ -11,7 +11,7 @@ use slotcast_testkit::client::{Client, LIMIT};
 use slotcast_testkit::ports::next_port;
 use slotcast_wire::args::OwnedArgs;
 
-use crate::node::Node;
+use crate::node::{Node, until};
 
 struct Secure {
     node: Node,
@@ -131,11 +131,7 @@ fn another_certificate_is_used_without_a_restart_and_a_broken_one_never() {
     // The same files with another content.
     std::fs::copy(&me.certificate, &new.certificate).unwrap();
     std::fs::copy(&me.key, &new.key).unwrap();
-    let since = Instant::now();
-    while ask(&mut connect(secure.port, &ca.client(None)), "PING").is_err() {
-        assert!(since.elapsed() < LIMIT, "new files are not noticed");
-        std::thread::sleep(Duration::from_millis(100));
-    }
+    until("new files are noticed", || ask(&mut connect(secure.port, &ca.client(None)), "PING").is_ok());
 }
 
 #[test]

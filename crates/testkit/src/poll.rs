@@ -31,6 +31,12 @@ pub fn until(limit: Duration, what: &str, mut holds: impl FnMut() -> bool) {
     within(limit, || holds().then_some(()).ok_or_else(|| format!("in vain: {what}")));
 }
 
+/// [`until`] without a pause, for tests that must go on at the first moment.
+#[track_caller]
+pub fn spin(limit: Duration, what: &str, mut holds: impl FnMut() -> bool) {
+    every(Duration::ZERO, limit, || holds().then_some(()).ok_or_else(|| format!("in vain: {what}")));
+}
+
 /// Waits for a wanted value, and returns it.
 #[track_caller]
 pub fn value<T: Debug>(limit: Duration, mut look: impl FnMut() -> T, is_wanted: impl Fn(&T) -> bool) -> T {

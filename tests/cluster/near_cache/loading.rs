@@ -17,6 +17,7 @@ use slotcast_near_cache::policy::Policy;
 use slotcast_near_cache::recovering::Sent;
 use tokio::time::{sleep, timeout};
 
+use crate::near_cache::absences::until;
 use crate::near_cache::play;
 use crate::near_cache::reads::{self, cache, in_step};
 use crate::nodes::{Cluster, LIMIT};
@@ -335,11 +336,7 @@ fn what_cannot_be_written_is_written_later_or_left_to_the_source() {
         assert_eq!(near.read("kept").await, Ok((text("second"), Source::Stale)), "one reads one's own");
         assert_eq!((near.stats().waiting, other.stats().waiting), (3, 1));
         (0..3).for_each(|n| cluster.signal(n, "CONT"));
-        let begun = Instant::now();
-        while near.stats().waiting + other.stats().waiting > 0 {
-            assert!(begun.elapsed() < LIMIT, "{:?}\n{:?}", near.stats(), other.stats());
-            sleep(ms(10)).await;
-        }
+        until("nothing waits", async || near.stats().waiting + other.stats().waiting == 0).await;
         in_step(&near).await;
         in_step(&other).await;
         for cache in [&near, &other] {

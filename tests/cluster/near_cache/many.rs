@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use slotcast_near_cache::cache::Stats;
 use slotcast_testkit::client::connect;
 
+use crate::near_cache::absences::until;
 use crate::near_cache::{CHANGED, Scene, play};
 use crate::nodes::{Cluster, LIMIT};
 
@@ -92,11 +93,8 @@ fn a_node_that_comes_back_empty_costs_nothing() {
             scene.cluster.kill(dead);
             scene.write(scene.some(), &format!("without node {dead}")).await;
             scene.cluster.run(dead);
-            let begun = Instant::now();
-            while scene.cluster.log(dead).matches(&leads).count() == led {
-                assert!(begun.elapsed() < LIMIT, "leadership does not come home");
-                tokio::time::sleep(Duration::from_millis(20)).await;
-            }
+            until("leadership comes home", async || scene.cluster.log(dead).matches(&leads).count() != led)
+                .await;
             scene.cluster.serves();
             scene.in_step().await;
             let (again, after) = (scene.read_all().await, scene.cache.stats());

@@ -16,6 +16,7 @@ use slotcast_near_cache::recovering::Sent;
 use slotcast_near_cache::write_behind::{Portion, WriteBehind};
 use tokio::time::sleep;
 
+use crate::near_cache::absences::until;
 use crate::near_cache::play;
 use crate::near_cache::reads::{cache, in_step, options};
 use crate::nodes::{Cluster, LIMIT, ask};
@@ -113,11 +114,7 @@ fn what_is_written_through_is_in_the_source_first_and_never_older_than_there() {
             done = write(&near, "four", LIMIT) => panic!("{done:?}"),
             () = origin.has_one("k", "four") => {}
         }
-        let begun = Instant::now();
-        while origin.read(&other, "k").await.as_deref() != Some("four") {
-            assert!(begun.elapsed() < LIMIT, "the old value stays");
-            sleep(Duration::from_millis(5)).await;
-        }
+        until("the old value goes", async || origin.read(&other, "k").await.as_deref() == Some("four")).await;
         origin.is_down.store(true, Ordering::SeqCst);
         let error = write(&near, "five", Duration::ZERO).await.unwrap_err();
         assert!(matches!(error, Error::Source(_)) && !error.is_certain(), "{error}");
@@ -164,11 +161,7 @@ fn what_is_written_behind_reaches_the_source_whoever_dies() {
             tokio::spawn(async move { behind.run(|portion| origin.clone().save_all(portion)).await })
         };
         let dying = run(&views);
-        let begun = Instant::now();
-        while origin.portions.load(Ordering::SeqCst) < 2 {
-            assert!(begun.elapsed() < LIMIT, "nothing is stored");
-            sleep(Duration::from_millis(5)).await;
-        }
+        until("two portions are stored", async || origin.portions.load(Ordering::SeqCst) >= 2).await;
         dying.abort();
         origin.is_down.store(false, Ordering::SeqCst);
         (0..16).for_each(|n| drop(cluster.ask(&["DEL", &format!("{{views:{n}}}worker")]))); // rather than to wait for it
@@ -271,11 +264,7 @@ fn a_write_that_the_cluster_refuses_leaves_source_and_cluster_equal() {
         assert_eq!(near.put("plain", "two".to_owned()).now_or_never(), None, "nobody waits for the answer");
         let error = near.put("plain", "three".to_owned()).await.unwrap_err();
         assert!(matches!(error, Error::Refused(_)), "{error}");
-        let begun = Instant::now();
-        while near.stats().waiting > 0 {
-            assert!(begun.elapsed() < LIMIT, "{:?}", near.stats());
-            sleep(Duration::from_millis(5)).await;
-        }
+        until("nothing waits", async || near.stats().waiting == 0).await;
         assert_eq!(near.get("plain").await, Ok(None));
         worker.abort();
     });

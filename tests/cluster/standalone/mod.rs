@@ -26,10 +26,11 @@ mod versions;
 mod watching;
 
 use slotcast_testkit::client::{Client, connect};
+use slotcast_testkit::poll;
 use slotcast_wire::args::OwnedArgs;
 use slotcast_wire::frame::Frame;
 
-use crate::nodes::{Cluster, ask};
+use crate::nodes::{Cluster, LIMIT, ask};
 
 /// From a node's port to its standalone port.
 pub const OFFSET: u16 = 5_000;
@@ -39,14 +40,9 @@ fn start(name: &str, flags: &[&str]) -> Cluster {
 }
 
 /// The node that leads a key's shard.
-fn leader(cluster: &Cluster, key: &str) -> usize {
+pub fn leader(cluster: &Cluster, key: &str) -> usize {
     let leads = |port: &u16| ask(*port, &["EXISTS", key]).is_ok_and(|reply| reply.starts_with(':'));
-    let found = std::cell::Cell::new(None);
-    cluster.eventually("a node leads", || {
-        found.set(cluster.ports.iter().position(leads));
-        found.get().is_some()
-    });
-    found.get().unwrap()
+    poll::within(LIMIT, || cluster.ports.iter().position(leads).ok_or("nobody leads".into()))
 }
 
 /// A connection whose replies are shown on one line.

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use slotcast_raft::member::membership::HOME_STEADY;
 use slotcast_testkit::client::connect;
+use slotcast_testkit::poll;
 use slotcast_testkit::ports::ports;
 
 use super::{OFFSET, Plain, start};
@@ -21,10 +22,7 @@ fn settle(cluster: &Cluster) {
 
 /// Reads the first shard until its preferred leader redirects that.
 fn until_redirected(client: &mut Plain) {
-    let begun = Instant::now();
-    while client.ask("GET b") != "-MOVED" {
-        assert!(begun.elapsed() < LIMIT, "it keeps its shard");
-    }
+    poll::spin(LIMIT, "it gives up its shard", || client.ask("GET b") == "-MOVED");
 }
 
 /// Goes on asking until the node closes the connection.
