@@ -58,12 +58,14 @@ impl Cluster {
 
     /// Three nodes that differ in `own_flags`.
     pub fn start_each(name: &str, flags: &[&str], own_flags: fn(u16) -> Vec<String>) -> Cluster {
-        Cluster::with(NODES, name, flags, own_flags, None)
+        let mut cluster = Cluster::planned(NODES, name, flags);
+        cluster.own_flags = own_flags;
+        cluster.serving()
     }
 
     /// A node for each list of further flags, which hold until it is run again.
     pub fn start_differing(name: &str, flags: &[&str], own: &[Vec<String>]) -> Cluster {
-        let mut cluster = Cluster::stopped(own.len(), name, flags, |_| Vec::new(), None);
+        let mut cluster = Cluster::planned(own.len(), name, flags);
         for (n, own) in own.iter().enumerate() {
             cluster.run_with(n, &own.iter().map(String::as_str).collect::<Vec<_>>());
         }
@@ -73,42 +75,27 @@ impl Cluster {
 
     /// Nodes that understand this format version at most.
     pub fn of_version(version: Option<u16>, nodes: usize, name: &str, flags: &[&str]) -> Cluster {
-        Cluster::with(nodes, name, flags, |_| Vec::new(), version)
+        let mut cluster = Cluster::planned(nodes, name, flags);
+        cluster.version = version;
+        cluster.serving()
     }
 
     /// Nodes that know nobody, and belong to no cluster yet.
     pub fn without_seeds(nodes: usize, name: &str, file: &'static str) -> Cluster {
-        let mut cluster = Cluster::stopped(nodes, name, &[], |_| Vec::new(), None);
+        let mut cluster = Cluster::planned(nodes, name, &[]);
         cluster.file = Some(file);
         (0..nodes).for_each(|n| cluster.run(n));
         cluster
     }
 
+    fn serving(mut self) -> Cluster {
+        (0..self.ports.len()).for_each(|n| self.run(n));
+        self.serves();
+        self
+    }
+
     /// Nodes that have yet to be run.
     pub fn planned(nodes: usize, name: &str, flags: &[&str]) -> Cluster {
-        Cluster::stopped(nodes, name, flags, |_| Vec::new(), None)
-    }
-
-    fn with(
-        nodes: usize,
-        name: &str,
-        flags: &[&str],
-        own_flags: fn(u16) -> Vec<String>,
-        version: Option<u16>,
-    ) -> Cluster {
-        let mut cluster = Cluster::stopped(nodes, name, flags, own_flags, version);
-        (0..nodes).for_each(|n| cluster.run(n));
-        cluster.serves();
-        cluster
-    }
-
-    fn stopped(
-        nodes: usize,
-        name: &str,
-        flags: &[&str],
-        own_flags: fn(u16) -> Vec<String>,
-        version: Option<u16>,
-    ) -> Cluster {
         let mut ports = ports(nodes);
         // Shards get their homes in the order of the nodes' addresses.
         ports.sort_unstable();
@@ -122,11 +109,11 @@ impl Cluster {
         Cluster {
             dir,
             ports,
-            version,
+            version: None,
             through,
             names,
             flags,
-            own_flags,
+            own_flags: |_| Vec::new(),
             file: None,
             seeds: usize::MAX,
             nodes,
