@@ -1,11 +1,9 @@
 //! What the standalone, Sentinel and metrics ports say of the cluster behind them.
 
-use std::io::{Read, Write};
-use std::net::TcpStream;
-
+use slotcast_testkit::client;
 use slotcast_testkit::ports::ports;
 
-use crate::nodes::{Cluster, Connection, ask};
+use crate::nodes::{Cluster, Connection, LIMIT, ask};
 
 /// Nodes, and the further ports of each.
 struct Nodes {
@@ -37,10 +35,7 @@ impl Nodes {
 }
 
 fn exchange(port: u16, bytes: &str) -> String {
-    let (mut stream, mut answer) = (TcpStream::connect(("127.0.0.1", port)).unwrap(), String::new());
-    stream.write_all(bytes.as_bytes()).unwrap();
-    stream.read_to_string(&mut answer).unwrap();
-    answer
+    client::exchange(port, bytes, LIMIT).unwrap()
 }
 
 /// The replies to inline requests in one line, without the lengths of strings.

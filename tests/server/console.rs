@@ -1,12 +1,9 @@
 //! The console's state and KEYSTATS on a single node, and who sees what of them. tests/console has the page in a browser.
 
-use std::io::{Read, Write};
-use std::net::TcpStream;
-
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
-use slotcast_testkit::client::LIMIT;
+use slotcast_testkit::client::{LIMIT, exchange};
 
 use crate::metrics::{request, scraped};
 use crate::node::{Node, until};
@@ -25,12 +22,7 @@ fn state(port: u16, credentials: &str) -> Value {
 
 /// The whole answer, with its headers, to a request for a host of this name.
 fn addressed_to(host: &str, port: u16, path: &str) -> String {
-    let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("a connection");
-    stream.set_read_timeout(Some(LIMIT)).expect("a timeout");
-    stream.write_all(format!("GET {path} HTTP/1.1\r\nHost: {host}:{port}\r\n\r\n").as_bytes()).expect("sent");
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).expect("an answer");
-    answer
+    exchange(port, &format!("GET {path} HTTP/1.1\r\nHost: {host}:{port}\r\n\r\n"), LIMIT).expect("an answer")
 }
 
 #[test]

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
-use slotcast_testkit::client::LIMIT;
+use slotcast_testkit::client::{LIMIT, exchange};
 use slotcast_testkit::ports::next_port;
 
 use crate::node::Node;
@@ -18,12 +18,8 @@ pub fn scraped(flags: &[&str]) -> (Node, u16) {
 
 /// Status and body of what an HTTP request is answered.
 pub fn request(port: u16, method: &str, path: &str, headers: &str) -> (u16, String) {
-    let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("a connection");
-    stream.set_read_timeout(Some(LIMIT)).expect("a timeout");
     let request = format!("{method} {path} HTTP/1.1\r\nHost: localhost\r\n{headers}\r\n");
-    stream.write_all(request.as_bytes()).expect("sent");
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).expect("an answer");
+    let answer = exchange(port, &request, LIMIT).expect("an answer");
     let (head, body) = answer.split_once("\r\n\r\n").expect("headers");
     let status = head.split(' ').nth(1).and_then(|status| status.parse().ok()).expect("a status");
     (status, body.to_owned())

@@ -18,6 +18,13 @@ pub fn connect(port: u16) -> Client {
     Client::open(([127, 0, 0, 1], port), LIMIT).expect("a connection")
 }
 
+/// Sends text to a server on this machine, and returns all that it answers until it closes the connection.
+pub fn exchange(port: u16, text: &str, patience: Duration) -> io::Result<String> {
+    let mut stream = Client::open(([127, 0, 0, 1], port), patience)?.stream;
+    stream.write_all(text.as_bytes())?;
+    io::read_to_string(stream)
+}
+
 /// One read that no signal ends. On a socket with a timeout, the exit of any test's child process may interrupt the call.
 pub fn read_some(mut from: impl Read, buffer: &mut [u8]) -> io::Result<usize> {
     loop {

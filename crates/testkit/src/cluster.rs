@@ -1,14 +1,13 @@
 //! Real nodes, three unless more are wanted, below a directory of their own, and requests to them.
 
 use std::collections::BTreeMap;
-use std::io::{BufRead, BufReader, Write};
 use std::path::PathBuf;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
 
-use crate::client::{Client, connect};
+use crate::client::{Client, connect, exchange};
 use crate::node::{binary, scratch};
 use crate::poll;
 use crate::ports::ports;
@@ -368,12 +367,8 @@ impl Connection {
 
 /// Nothing is left to be done, and all copies have the log. Health may remark that there are few of them, or on settings.
 pub fn is_arranged(port: u16) -> bool {
-    let health = || -> std::io::Result<Vec<String>> {
-        let mut stream = Client::open(loopback(port), REPLY)?.stream;
-        stream.write_all(b"CLUSTER HEALTH\r\nQUIT\r\n")?;
-        BufReader::new(stream).lines().collect()
-    };
-    let is_content = |line: &String| {
+    let health = || exchange(port, "CLUSTER HEALTH\r\nQUIT\r\n", REPLY);
+    let is_content = |line: &str| {
         line.starts_with(['*', '$', '+'])
             || line == "good"
             || ["bear no loss of a node", "Nodes differ in", "Settings of"]
@@ -381,5 +376,5 @@ pub fn is_arranged(port: u16) -> bool {
                 .any(|words| line.contains(words))
     };
     ask(port, &["CLUSTER", "ARRANGE"]).is_ok_and(|steps| steps == "*0")
-        && health().is_ok_and(|lines| lines.contains(&"good".into()) && lines.iter().all(is_content))
+        && health().is_ok_and(|text| text.lines().any(|line| line == "good") && text.lines().all(is_content))
 }

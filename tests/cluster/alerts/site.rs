@@ -1,13 +1,12 @@
 //! Nodes with all that can go wrong: a disk each, a configuration file, an `aclfile`, a certificate and a Unix socket.
 
 use std::fs;
-use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpStream};
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
 use slotcast_testkit::authority::Authority;
 use slotcast_testkit::bad_disk::BadDisk;
+use slotcast_testkit::client::exchange;
 use slotcast_testkit::ports::{next_port, ports};
 
 use crate::nodes::{Cluster, Connection};
@@ -134,12 +133,8 @@ pub fn console_health(port: u16) -> Option<serde_json::Value> {
 
 /// The body of a page, if it comes in time and with status 200.
 pub fn get(port: u16, path: &str) -> Option<String> {
-    let mut stream =
-        TcpStream::connect_timeout(&SocketAddr::from(([127, 0, 0, 1], port)), SCRAPE_TIMEOUT).ok()?;
-    stream.set_read_timeout(Some(SCRAPE_TIMEOUT)).ok()?;
-    stream.write_all(format!("GET {path} HTTP/1.1\r\nHost: localhost\r\n\r\n").as_bytes()).ok()?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).ok()?;
+    let request = format!("GET {path} HTTP/1.1\r\nHost: localhost\r\n\r\n");
+    let answer = exchange(port, &request, SCRAPE_TIMEOUT).ok()?;
     let (head, body) = answer.split_once("\r\n\r\n")?;
     head.starts_with("HTTP/1.1 200").then(|| body.to_owned())
 }

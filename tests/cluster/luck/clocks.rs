@@ -1,15 +1,14 @@
 //! Machines whose clocks are wrong, by libfaketime.
 
-use std::io::{Read, Write};
-use std::net::TcpStream;
 use std::ops::Range;
 use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use slotcast_testkit::client::exchange;
 use slotcast_testkit::ports::next_port;
 
 use super::{TAGS, health_says, leads, run_all, said, until};
-use crate::nodes::{Cluster, NODES};
+use crate::nodes::{Cluster, LIMIT, NODES};
 
 const HOUR: i64 = 3_600;
 const YEAR: i64 = 365 * 24 * HOUR;
@@ -128,9 +127,7 @@ fn keeps_time(cluster: &Cluster) {
 
 /// `slotcast_clock_skew_seconds` of each shard.
 fn skews(port: u16) -> Vec<f64> {
-    let (mut stream, mut page) = (TcpStream::connect(("127.0.0.1", port)).unwrap(), String::new());
-    stream.write_all(b"GET /metrics HTTP/1.1\r\nHost: localhost\r\n\r\n").unwrap();
-    stream.read_to_string(&mut page).unwrap();
+    let page = exchange(port, "GET /metrics HTTP/1.1\r\nHost: localhost\r\n\r\n", LIMIT).unwrap();
     let lines = page.lines().filter(|line| line.starts_with("slotcast_clock_skew_seconds{"));
     lines.map(|line| line.rsplit(' ').next().unwrap().parse().unwrap()).collect()
 }
