@@ -12,6 +12,7 @@ use slotcast_testkit::ports::next_port;
 
 use crate::moment_cases::{all, beside, write_pages};
 use crate::nodes::{Cluster, NODES, ask, is_arranged};
+use crate::repair_memory::peak_rss;
 
 /// With one bad disk, no port leaves a client unserved for longer.
 const MAX_UNSERVED: Duration = Duration::from_secs(2);
@@ -63,12 +64,6 @@ impl Nodes {
         Availability::watch(&self.ports, &[ALL_SLOTS], MEGABYTE).unwrap()
     }
 
-    fn peak_memory(&self, node: usize) -> usize {
-        let status = std::fs::read_to_string(format!("/proc/{}/status", self.cluster.pid(node))).unwrap();
-        let kilobytes = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.strip_suffix("kB"));
-        kilobytes.unwrap().trim().parse::<usize>().unwrap() << 10
-    }
-
     fn has_replica(&self, node: usize) -> bool {
         ask(self.cluster.ports[node], &["DEBUG", "OBJECT", "key:0"]).is_ok_and(|reply| reply.starts_with('+'))
     }
@@ -87,7 +82,7 @@ fn every_port_serves_while_the_leaders_disk_hangs_and_its_memory_stays_bounded()
     const WRITTEN_MEGABYTES: usize = 300;
     let nodes = Nodes::start(NODES, "hung-leader", &[]);
     let probes = nodes.watch();
-    let memory = nodes.peak_memory(0);
+    let memory = peak_rss(&nodes.cluster, 0);
     let begun = Instant::now();
     nodes.disks[0].hold_output();
     nodes.disks[0].hang();
@@ -99,7 +94,7 @@ fn every_port_serves_while_the_leaders_disk_hangs_and_its_memory_stays_bounded()
     for _ in 0..WRITTEN_MEGABYTES {
         assert_eq!(nodes.cluster.ask(&["SET", "large", &value]), "+OK");
     }
-    let grown = nodes.peak_memory(0).saturating_sub(memory) / MEGABYTE;
+    let grown = peak_rss(&nodes.cluster, 0).saturating_sub(memory) / MEGABYTE;
     assert!(grown < WRITTEN_MEGABYTES / 2, "the node with the hung disk has grown by {grown} MB");
 
     drop(probes);

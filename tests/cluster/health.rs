@@ -7,7 +7,7 @@ use std::time::Instant;
 use slotcast_testkit::poll;
 use slotcast_testkit::ports::ports;
 
-use crate::nodes::{Cluster, Connection, LIMIT, ask};
+use crate::nodes::{Cluster, Connection, LIMIT, ask, info_figure};
 
 /// What a node says of the cluster: a word, then sentences.
 fn health(port: u16) -> Vec<String> {
@@ -72,10 +72,7 @@ fn health_is_not_good_before_a_follower_has_caught_up() {
     for _ in 0..400 {
         cluster.ask(&["BITOP", "NOT", "{a}text", "{a}text"]);
     }
-    let memory = |port| {
-        let info = ask(port, &["INFO", "memory"]).unwrap();
-        info.lines().find_map(|line| line.strip_prefix("used_memory:")?.parse::<u64>().ok()).unwrap()
-    };
+    let memory = |port| info_figure(port, "memory", "used_memory");
     cluster.ask(&["SETRANGE", "last", "20000000", "1"]);
     cluster.run(2);
     until_good(cluster.ports[0]);

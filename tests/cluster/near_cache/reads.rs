@@ -10,7 +10,7 @@ use slotcast_near_cache::cache::{NearCache, Source};
 use slotcast_near_cache::options::Options;
 
 use crate::near_cache::play;
-use crate::nodes::{Cluster, LIMIT, ask};
+use crate::nodes::{Cluster, LIMIT, info_figure};
 
 pub fn options(cluster: &Cluster) -> Options {
     let seeds = cluster.ports.iter().map(|port| format!("127.0.0.1:{port}"));
@@ -34,11 +34,7 @@ pub async fn in_step(cache: &NearCache) {
 
 /// Keys that the nodes have been asked for and had.
 fn found(cluster: &Cluster) -> u64 {
-    let hits = |port: &u16| -> u64 {
-        let stats = ask(*port, &["INFO", "stats"]).unwrap();
-        let hits = stats.lines().find_map(|line| line.strip_prefix("keyspace_hits:").map(str::to_owned));
-        hits.unwrap().parse().unwrap()
-    };
+    let hits = |port: &u16| info_figure(*port, "stats", "keyspace_hits") as u64;
     cluster.ports.iter().map(hits).sum()
 }
 

@@ -4,7 +4,7 @@ use std::io::Read;
 
 use slotcast_testkit::client::connect;
 
-use crate::nodes::{Cluster, NODES, ask};
+use crate::nodes::{Cluster, NODES, ask, info_figure};
 use crate::standalone::{Plain, leader, start};
 
 const FLAGS: [&str; 6] =
@@ -20,8 +20,7 @@ fn filling(name: &str, flags: &[&str]) -> (Cluster, usize) {
 }
 
 fn early_fills(port: u16) -> usize {
-    let stats = ask(port, &["INFO", "stats"]).unwrap();
-    stats.lines().find_map(|line| line.strip_prefix("early_fills:")).unwrap().parse().unwrap()
+    info_figure(port, "stats", "early_fills")
 }
 
 fn signal_followers(cluster: &Cluster, leader: usize, signal: &str) {

@@ -4,17 +4,10 @@
 use slotcast_wire::frame::Frame;
 
 use super::{RELAY, with_a_relay};
-use crate::nodes::Cluster;
+use crate::repair_memory::peak_rss;
 use crate::standalone::{Plain, leader};
 
 const MEGABYTE: usize = 1 << 20;
-
-/// The most memory that a node has had, in megabytes.
-fn peak(cluster: &Cluster, node: usize) -> usize {
-    let status = std::fs::read_to_string(format!("/proc/{}/status", cluster.pid(node))).unwrap();
-    let line = status.lines().find(|line| line.starts_with("VmHWM")).unwrap();
-    line.split_whitespace().nth(1).unwrap().parse::<usize>().unwrap() >> 10
-}
 
 fn make_page(client: &mut Plain, key: &str) {
     client.says(&format!("SETRANGE {key} {} x", MEGABYTE - 1), &MEGABYTE.to_string());
@@ -33,7 +26,7 @@ fn reads_behind_a_write_take_little_memory_and_a_relayed_transaction_only_the_le
     const READS: usize = 150;
     let cluster = with_a_relay("read-memory");
     let leads = leader(&cluster, "page");
-    let peaks = || Vec::from_iter((0..=RELAY).map(|node| peak(&cluster, node)));
+    let peaks = || Vec::from_iter((0..=RELAY).map(|node| peak_rss(&cluster, node) >> 20));
     let (before, reads) = (peaks(), ["GET page"; READS].join(";"));
     let grown = || peaks().iter().zip(&before).filter(|(now, then)| **now > **then + READS * 2 / 3).count();
     for node in [RELAY, (leads + 1) % RELAY, leads] {
