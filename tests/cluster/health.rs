@@ -10,15 +10,10 @@ use slotcast_testkit::ports::ports;
 use crate::nodes::{Cluster, Connection, LIMIT, ask, info_figure};
 
 /// What a node says of the cluster: a word, then sentences.
-fn health(port: u16) -> Vec<String> {
+pub fn health(port: u16) -> Vec<String> {
     let mut connection = Connection::open(port);
-    let count = connection.ask("CLUSTER HEALTH");
-    let count = count.strip_prefix('*').and_then(|count| count.parse().ok()).expect("an array");
-    let text = |_| {
-        connection.line();
-        connection.line()
-    };
-    (0..count).map(text).collect()
+    connection.send("CLUSTER HEALTH\r\n");
+    connection.array()
 }
 
 /// Asks until the answer is as wanted.

@@ -15,7 +15,7 @@ fn encoded(requests: &str) -> Vec<u8> {
     requests.split_terminator("; ").flat_map(|request| each(request).encoded().to_vec()).collect()
 }
 
-fn shown(frame: &Frame) -> String {
+pub fn shown(frame: &Frame) -> String {
     match frame {
         Frame::Integer(number) => number.to_string(),
         Frame::Bulk(bytes) => String::from_utf8_lossy(bytes).into(),

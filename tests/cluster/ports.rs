@@ -47,9 +47,7 @@ fn said(port: u16, requests: &str) -> String {
 
 /// The next array of strings and numbers.
 fn message(connection: &mut Connection) -> String {
-    let count: usize = connection.line()[1..].parse().unwrap();
-    let words = std::iter::repeat_with(|| connection.line()).filter(|line| !line.starts_with('$'));
-    words.take(count).collect::<Vec<_>>().join(" ")
+    connection.array().join(" ")
 }
 
 fn subscriber(port: u16, request: &str) -> Connection {

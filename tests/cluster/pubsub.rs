@@ -7,17 +7,6 @@ use slotcast_wire::args::OwnedArgs;
 
 use crate::nodes::{Cluster, Connection, LIMIT, NODES, ask, is_arranged};
 
-/// The elements of the next RESP2 array of bulk strings and integers.
-fn array(connection: &mut Connection) -> Vec<String> {
-    let head = connection.line();
-    let len: usize = head.trim_start_matches('*').parse().unwrap_or_else(|_| panic!("no array: {head}"));
-    let element = |connection: &mut Connection| match connection.line() {
-        line if line.starts_with('$') => connection.line(),
-        line => line,
-    };
-    (0..len).map(|_| element(connection)).collect()
-}
-
 fn subscriber(port: u16, command: &str) -> Connection {
     let mut connection = Connection::open(port);
     let head = connection.ask(command);
@@ -37,11 +26,11 @@ fn a_message_reaches_the_subscribers_of_every_node_also_without_one_of_them() {
         let text = n.to_string();
         assert_eq!(ask(*port, &["PUBLISH", "news", &text]).unwrap(), ":1", "the receivers of this node");
         for subscriber in &mut open {
-            assert_eq!(array(subscriber), ["message", "news", &text]);
+            assert_eq!(subscriber.array(), ["message", "news", &text]);
         }
         assert_eq!(ask(*port, &["SPUBLISH", "news", &text]).unwrap(), ":1");
         for subscriber in &mut sharded {
-            assert_eq!(array(subscriber), ["smessage", "news", &text]);
+            assert_eq!(subscriber.array(), ["smessage", "news", &text]);
         }
     }
     // In order, and none twice, whatever the speed.
@@ -51,14 +40,14 @@ fn a_message_reaches_the_subscribers_of_every_node_also_without_one_of_them() {
     }
     for subscriber in &mut open {
         for n in 0..2000 {
-            assert_eq!(array(subscriber), ["message", "news", &n.to_string()]);
+            assert_eq!(subscriber.array(), ["message", "news", &n.to_string()]);
         }
     }
     cluster.kill(2);
     assert_eq!(ask(ports[0], &["PUBLISH", "news", "without"]).unwrap(), ":1");
-    (0..2).for_each(|n| assert_eq!(array(&mut open[n]), ["message", "news", "without"]));
+    (0..2).for_each(|n| assert_eq!(open[n].array(), ["message", "news", "without"]));
     assert_eq!(ask(ports[1], &["SPUBLISH", "news", "without"]).unwrap(), ":1");
-    (0..2).for_each(|n| assert_eq!(array(&mut sharded[n]), ["smessage", "news", "without"]));
+    (0..2).for_each(|n| assert_eq!(sharded[n].array(), ["smessage", "news", "without"]));
     cluster.run(2);
     let begun = Instant::now();
     let mut late = loop {
@@ -68,7 +57,7 @@ fn a_message_reaches_the_subscribers_of_every_node_also_without_one_of_them() {
         assert!(begun.elapsed() < LIMIT, "the node is not back");
     };
     // It is reached again once the others have connected to it.
-    let reached = std::thread::spawn(move || array(&mut late));
+    let reached = std::thread::spawn(move || late.array());
     while !reached.is_finished() {
         ask(ports[0], &["PUBLISH", "back", "again"]).unwrap();
         assert!(begun.elapsed() < LIMIT, "a node that is back gets no messages");
@@ -124,7 +113,7 @@ fn a_node_that_leaves_acknowledges_no_message_that_the_others_would_refuse() {
     let (mut publisher, id) =
         (Connection::open(cluster.ports[3]), ask(cluster.ports[3], &["CLUSTER", "MYID"]).unwrap());
     assert_eq!(publisher.ask("PUBLISH news first"), ":0");
-    assert_eq!(array(&mut listener), ["message", "news", "first"]);
+    assert_eq!(listener.array(), ["message", "news", "first"]);
     assert_eq!(cluster.ask(&["CLUSTER", "FORGET", &id]), "+OK");
     cluster.says(3, "this node begins anew");
     let reply = publisher.ask("PUBLISH news last");

@@ -1,13 +1,10 @@
 //! A replica that differs is rebuilt, and an entry that panics stops only its shard's replicas.
 
-use crate::nodes::{Cluster, Connection, NODES, ask};
+use crate::nodes::{Cluster, NODES, ask};
 
 /// What a node says of the cluster's health, as one text.
 fn health(port: u16) -> String {
-    let mut client = Connection::open(port);
-    let count: usize = client.ask("CLUSTER HEALTH")[1..].parse().unwrap();
-    let text = |_| Some(client.line()).filter(|line| !line.starts_with('$')).unwrap_or_else(|| client.line());
-    (0..count).map(text).collect::<Vec<_>>().join("\n")
+    crate::health::health(port).join("\n")
 }
 
 /// The node that serves a key, once all shards are led at home.

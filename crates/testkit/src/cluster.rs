@@ -366,6 +366,17 @@ impl Connection {
         self.0.send(bytes.as_bytes());
     }
 
+    /// The elements of the next reply, which is a RESP2 array of bulk strings and integers.
+    pub fn array(&mut self) -> Vec<String> {
+        let head = self.line();
+        let count: usize = head.strip_prefix('*').and_then(|count| count.parse().ok()).expect(&head);
+        let element = |_| match self.line() {
+            line if line.starts_with('$') => self.line(),
+            line => line,
+        };
+        (0..count).map(element).collect()
+    }
+
     /// The next line; empty once the node has closed the connection.
     pub fn line(&mut self) -> String {
         self.0.line().unwrap()

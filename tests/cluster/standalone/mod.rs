@@ -28,8 +28,8 @@ mod watching;
 use slotcast_testkit::client::{Client, connect};
 use slotcast_testkit::poll;
 use slotcast_wire::args::OwnedArgs;
-use slotcast_wire::frame::Frame;
 
+use crate::import_cases::shown;
 use crate::nodes::{Cluster, LIMIT, ask};
 
 /// From a node's port to its standalone port.
@@ -74,18 +74,6 @@ impl Plain {
     #[track_caller]
     fn says(&mut self, requests: &str, expected: &str) {
         assert_eq!(self.ask(requests), expected, "{requests}");
-    }
-}
-
-fn shown(frame: &Frame) -> String {
-    match frame {
-        Frame::Integer(number) => number.to_string(),
-        Frame::Bulk(bytes) => String::from_utf8_lossy(bytes).into(),
-        Frame::Error(text) => format!("-{}", text.split(' ').next().unwrap()),
-        Frame::Array(all) | Frame::Push(all) => {
-            format!("[{}]", Vec::from_iter(all.iter().map(shown)).join(" "))
-        }
-        other => other.to_string(),
     }
 }
 

@@ -40,10 +40,7 @@ fn block(cluster: &Cluster, node: usize, worker: &mut Plain, request: &str) {
 }
 
 fn has_reply(worker: &Plain) -> bool {
-    worker.0.stream.set_nonblocking(true).unwrap();
-    let has_reply = worker.0.stream.peek(&mut [0]).is_ok();
-    worker.0.stream.set_nonblocking(false).unwrap();
-    has_reply
+    crate::parking_cases::has_reply(&worker.0)
 }
 
 /// Each node's worker gets its share of jobs that come one at a time. An election shuffles the order once.
