@@ -52,6 +52,18 @@ fn start(dir: &str, flags: &[&str]) -> (Node, String) {
     (node, fs::read_to_string(&file).unwrap())
 }
 
+/// Starts a cluster of one node; returns it with what it has logged until it served.
+fn start_as_cluster(dir: &str) -> (Node, String) {
+    let port = next_port().to_string();
+    let (log, seed) = (format!("{dir}/log"), format!("127.0.0.1:{port}"));
+    let mut command = Command::new(binary());
+    command.args(["--cluster-enabled", "yes", "--port", &port, "--cluster-seeds", &seed, "--dir", dir]);
+    let child = command.stdout(fs::File::create(&log).unwrap()).spawn().unwrap();
+    let node = Node { child: child.into(), port: port.parse().unwrap() };
+    until("it serves", || run(&["status", &seed]).0 == Some(0));
+    (node, fs::read_to_string(&log).unwrap())
+}
+
 /// Asserts the replies, each behind its request and ` = `.
 #[track_caller]
 fn answers(node: &Node, expected: &[&str]) {
@@ -236,15 +248,9 @@ fn of_several_dumps_only_those_of_a_backup_are_loaded_together() {
 
 #[test]
 fn a_cluster_node_names_the_command_that_brings_a_dump_in() {
-    let (dir, port) = (folder("redis-cluster"), next_port().to_string());
+    let dir = folder("redis-cluster");
     put(&dir, "dump.rdb", &rdb(&[("a", "1", 0)]));
-    let (log, seed) = (format!("{dir}/log"), format!("127.0.0.1:{port}"));
-    let mut command = Command::new(binary());
-    command.args(["--cluster-enabled", "yes", "--port", &port, "--cluster-seeds", &seed, "--dir", &dir]);
-    let child = command.stdout(fs::File::create(&log).unwrap()).spawn().unwrap();
-    let node = Node { child: child.into(), port: port.parse().unwrap() };
-    until("it serves", || run(&["status", &seed]).0 == Some(0));
-    let said = fs::read_to_string(&log).unwrap();
+    let (node, said) = start_as_cluster(&dir);
     let line = said.lines().find_map(|line| line.split_once("with: slotcast ")).expect(&said).1;
     succeeds(&line.split(' ').collect::<Vec<_>>());
     answers(&node, &["GET a = 1"]);
@@ -252,17 +258,11 @@ fn a_cluster_node_names_the_command_that_brings_a_dump_in() {
 
 #[test]
 fn a_log_of_the_other_mode_is_named_with_commands_that_bring_its_keys_in() {
-    let (dir, port) = (folder("other-mode"), next_port().to_string());
+    let dir = folder("other-mode");
     let (single, _) = start(&dir, &ON);
     answers(&single, &["SET single 1 = OK"]);
     drop(single);
-    let (log, seed) = (format!("{dir}/log"), format!("127.0.0.1:{port}"));
-    let mut command = Command::new(binary());
-    command.args(["--cluster-enabled", "yes", "--port", &port, "--cluster-seeds", &seed, "--dir", &dir]);
-    let child = command.stdout(fs::File::create(&log).unwrap()).spawn().unwrap();
-    let member = Node { child: child.into(), port: port.parse().unwrap() };
-    until("it serves", || run(&["status", &seed]).0 == Some(0));
-    let said = fs::read_to_string(&log).unwrap();
+    let (member, said) = start_as_cluster(&dir);
     assert!(said.contains("slotcast-aof is not loaded: it is a single node's log"), "{said}");
     until("it is written", || member.connect().ask("SET clustered 2") == "OK");
     stop(member);
@@ -281,7 +281,7 @@ fn a_log_of_the_other_mode_is_named_with_commands_that_bring_its_keys_in() {
 #[test]
 fn a_cluster_node_offers_only_the_last_state_of_a_single_node() {
     for (has_crashed, offered) in [(true, "slotcast-aof is not loaded"), (false, "dump.rdb is not loaded")] {
-        let (dir, port) = (folder(&format!("last-state-{has_crashed}")), next_port().to_string());
+        let dir = folder(&format!("last-state-{has_crashed}"));
         multi_part(&dir);
         put(&dir, "dump.rdb", &rdb(&[("base", "0", 0)]));
         let (single, _) = start(&dir, &ON);
@@ -291,13 +291,7 @@ fn a_cluster_node_offers_only_the_last_state_of_a_single_node() {
         } else {
             stop(single)
         }
-        let (log, seed) = (format!("{dir}/log"), format!("127.0.0.1:{port}"));
-        let mut command = Command::new(binary());
-        command.args(["--cluster-enabled", "yes", "--port", &port, "--cluster-seeds", &seed, "--dir", &dir]);
-        let child = command.stdout(fs::File::create(&log).unwrap()).spawn().unwrap();
-        let _member = Node { child: child.into(), port: port.parse().unwrap() };
-        until("it serves", || run(&["status", &seed]).0 == Some(0));
-        let said = fs::read_to_string(&log).unwrap();
+        let (_member, said) = start_as_cluster(&dir);
         let offers = Vec::from_iter(said.lines().filter(|line| line.contains("slotcast --load")));
         assert!(offers.len() == 1 && offers[0].contains(offered), "{said}");
         assert_eq!(said.matches("Never load both").count(), 3, "{said}");

@@ -4,6 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 
+use nix::sys::signal::Signal;
 use slotcast_wire::args::OwnedArgs;
 
 use crate::node::{Node, until};
@@ -18,8 +19,7 @@ pub fn folder(name: &str) -> String {
 }
 
 pub fn stop(mut node: Node) {
-    let pid = node.child.id().to_string();
-    assert!(Command::new("kill").args(["-TERM", &pid]).status().expect("kill runs").success());
+    node.child.signal(Signal::SIGTERM);
     assert_eq!(node.child.wait().expect("it ends").code(), Some(0));
 }
 

@@ -1,8 +1,8 @@
 //! How a node ends.
 
-use std::process::Command;
 use std::time::Duration;
 
+use nix::sys::signal::Signal;
 use slotcast_wire::frame::Frame;
 
 use crate::node::{Node, until};
@@ -11,8 +11,7 @@ use crate::saving::folder;
 #[test]
 fn sigterm_ends_the_node_with_exit_code_zero() {
     let mut node = Node::start(&[]);
-    let pid = node.child.id().to_string();
-    assert!(Command::new("kill").args(["-TERM", &pid]).status().expect("kill runs").success());
+    node.child.signal(Signal::SIGTERM);
     assert_eq!(node.child.wait().expect("it ends").code(), Some(0));
 }
 
@@ -27,8 +26,8 @@ fn shutdown_ends_the_node_with_exit_code_zero() {
 #[test]
 fn sighup_leaves_the_node_running() {
     let mut node = Node::start(&[]);
-    let (mut client, pid) = (node.connect(), node.child.id().to_string());
-    assert!(Command::new("kill").args(["-HUP", &pid]).status().expect("kill runs").success());
+    let mut client = node.connect();
+    node.child.signal(Signal::SIGHUP);
     assert_eq!(client.ask("DBSIZE"), node.connect().ask("DBSIZE"));
     client.send(b"SHUTDOWN NOSAVE\r\n");
     assert_eq!(node.child.wait().expect("it ends").code(), Some(0));
@@ -37,19 +36,17 @@ fn sighup_leaves_the_node_running() {
 #[test]
 fn a_signal_saves_as_its_directive_says() {
     for (signal, directive, options, rules, kept) in [
-        ("-TERM", "--shutdown-on-sigterm", "save", "", 1),
-        ("-TERM", "--shutdown-on-sigterm", "nosave now", "3600 1", 0),
-        ("-TERM", "--shutdown-on-sigint", "nosave", "3600 1", 1),
-        ("-INT", "--shutdown-on-sigint", "SAVE force", "", 1),
-        ("-INT", "--shutdown-on-sigterm", "save", "", 0),
+        (Signal::SIGTERM, "--shutdown-on-sigterm", "save", "", 1),
+        (Signal::SIGTERM, "--shutdown-on-sigterm", "nosave now", "3600 1", 0),
+        (Signal::SIGTERM, "--shutdown-on-sigint", "nosave", "3600 1", 1),
+        (Signal::SIGINT, "--shutdown-on-sigint", "SAVE force", "", 1),
+        (Signal::SIGINT, "--shutdown-on-sigterm", "save", "", 0),
     ] {
         let dir = folder("signal");
         let flags = ["--dir", &dir, "--save", rules, directive, options];
         let mut node = Node::start(&flags);
         assert_eq!(node.connect().ask("SET k v"), "OK");
-        assert!(
-            Command::new("kill").args([signal, &node.child.id().to_string()]).status().unwrap().success()
-        );
+        node.child.signal(signal);
         assert_eq!(node.child.wait().unwrap().code(), Some(0));
         let node = Node::start(&flags);
         let keys = node.connect().ask("DBSIZE");

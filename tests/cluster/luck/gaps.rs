@@ -1,8 +1,8 @@
 //! An entry that is damaged or skipped costs its own writes, and none behind it.
 
 use std::fs;
-use std::process::Command;
 
+use super::remains::slotcast;
 use super::{dir, files, reply};
 use crate::import_cases::Importer;
 use crate::nodes::{Cluster, Connection};
@@ -26,13 +26,8 @@ fn salvage(cluster: &mut Cluster) {
     cluster.run(0);
     cluster.serves();
     let (old, to) = (old.display().to_string(), format!("127.0.0.1:{}", cluster.ports[0]));
-    let binary = std::env::var("SLOTCAST_BINARY").unwrap_or(env!("CARGO_BIN_EXE_slotcast").into());
-    for words in
-        [&["--salvage", &old][..], &["--load", &format!("{old}/salvaged.rdb"), "--to", &to, "--replace"]]
-    {
-        let ended = Command::new(&binary).args(words).output().unwrap();
-        assert!(ended.status.success(), "{ended:?}");
-    }
+    slotcast(&["--salvage", &old]);
+    slotcast(&["--load", &format!("{old}/salvaged.rdb"), "--to", &to, "--replace"]);
 }
 
 /// Has the marked entry panic in the replay, and skips it.

@@ -4,6 +4,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
+use slotcast_testkit::node::binary;
+
 use super::{ONE_SHARD, dir, files, health_says, leads, lose, said, settles, until};
 use crate::nodes::{Cluster, LIMIT, ask};
 
@@ -33,9 +35,8 @@ fn aside(cluster: &Cluster, n: usize) -> PathBuf {
 
 /// Runs the program to its end, and returns what it has printed.
 #[track_caller]
-fn slotcast(words: &[&str]) -> String {
-    let binary = std::env::var("SLOTCAST_BINARY").unwrap_or(env!("CARGO_BIN_EXE_slotcast").into());
-    let done = Command::new(binary).args(words).output().unwrap();
+pub fn slotcast(words: &[&str]) -> String {
+    let done = Command::new(binary()).args(words).output().unwrap();
     assert!(done.status.success(), "{done:?}");
     String::from_utf8(done.stdout).unwrap()
 }
