@@ -13,6 +13,8 @@ use rand::rngs::SmallRng;
 use tokio::process::Command;
 use tokio::time::sleep;
 
+use crate::network::judge;
+
 /// Size of an image, which takes only what is written.
 const BYTES: u64 = 512 << 20;
 /// An unmount that finds the file system in use, or a copy of an image that changes, is tried again this often.
@@ -96,11 +98,7 @@ impl Disk {
         let mount = self.mount.display().to_string();
         let line = line.replace("IMAGE", &image).replace("MOUNT", &mount);
         let output = Command::new("sh").args(["-c", &line]).output().await;
-        match output {
-            Ok(output) if output.status.success() => Ok(()),
-            Ok(output) => Err(format!("`{line}` failed: {}", String::from_utf8_lossy(&output.stderr).trim())),
-            Err(error) => Err(format!("`{line}` cannot be run: {error}")),
-        }
+        judge(output, &line)
     }
 }
 

@@ -206,7 +206,8 @@ async fn run(line: &str) -> Result<(), String> {
     judge(output, line)
 }
 
-fn judge(output: std::io::Result<Output>, line: &str) -> Result<(), String> {
+/// Turns the failure of a command into a message that names its line.
+pub(crate) fn judge(output: std::io::Result<Output>, line: &str) -> Result<(), String> {
     match output {
         Ok(output) if output.status.success() => Ok(()),
         Ok(output) => Err(format!("`{line}` failed: {}", String::from_utf8_lossy(&output.stderr).trim())),

@@ -194,6 +194,23 @@ fn addresses<const N: usize>() -> [SocketAddr; N] {
     ports.map(|port| SocketAddr::from(([127, 0, 0, 1], port + BUS)))
 }
 
+fn node_at(bus: SocketAddr) -> TopologyNode {
+    TopologyNode {
+        host: "h".into(),
+        hostname: String::new(),
+        zone: String::new(),
+        name_is_stale: false,
+        port: 1,
+        tls_port: 0,
+        replica_ports: Default::default(),
+        standalone: Default::default(),
+        region: String::new(),
+        bus,
+        incarnation: 1,
+        version: 1,
+    }
+}
+
 fn id(n: u8) -> NodeId {
     NodeId::from_bytes([n; 20])
 }
@@ -384,20 +401,7 @@ fn who_is_no_member_changes_nothing_and_nobody_speaks_for_another() {
         };
         runtime.block_on(ask_all(&request))
     };
-    let node = TopologyNode {
-        host: "h".into(),
-        hostname: String::new(),
-        zone: String::new(),
-        name_is_stale: false,
-        port: 1,
-        tls_port: 0,
-        replica_ports: Default::default(),
-        standalone: Default::default(),
-        region: String::new(),
-        bus: ([127, 0, 9, 9], 1).into(),
-        incarnation: 1,
-        version: 1,
-    };
+    let node = node_at(([127, 0, 9, 9], 1).into());
     let replace = Change::Replace { old: id(1), id: id(9), node: node.clone() };
     let home = |id| Change::Home { shard: GroupId(1), id };
     let plan = plan(&[], 3, 3, ClusterId(1), 1);
@@ -426,23 +430,9 @@ fn seeds_that_prepared_for_a_cluster_whose_first_node_died_are_empty_again() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let cluster = runtime.block_on(async {
         let bus = Bus::start(id(1), Secret::none(), seeds[0], Arc::new(Tcp)).await.unwrap();
-        let node = |bus: SocketAddr| TopologyNode {
-            host: "h".into(),
-            hostname: String::new(),
-            zone: String::new(),
-            name_is_stale: false,
-            port: 1,
-            tls_port: 0,
-            replica_ports: Default::default(),
-            standalone: Default::default(),
-            region: String::new(),
-            bus,
-            incarnation: 1,
-            version: 1,
-        };
         let mut hellos = vec![Hello {
             id: id(1),
-            node: node(seeds[0]),
+            node: node_at(seeds[0]),
             phase: Phase::Empty,
             bad_disk_seconds: None,
             is_stopping: false,
