@@ -21,17 +21,8 @@ fn one_shard(name: &str, flags: &[&str]) -> (Cluster, Client, u16) {
     (cluster, connect(port), port)
 }
 
-fn send(client: &mut Client, words: &[&str]) {
-    client.send(words.iter().collect::<OwnedArgs>().encoded());
-}
-
-fn next(client: &mut Client) -> String {
-    client.next().unwrap().to_string()
-}
-
 fn eval(client: &mut Client, script: &str, keys: &[&str]) -> String {
-    send(client, &[&["EVAL", script, &keys.len().to_string()], keys].concat());
-    next(client)
+    client.call([&["EVAL", script, &keys.len().to_string()], keys].concat())
 }
 
 #[test]
@@ -42,17 +33,17 @@ fn an_endless_script_holds_up_its_slot_alone_and_leaves_nothing_when_it_is_kille
     let endless = "redis.call('set', KEYS[1] .. 'half', 1) local cursor = 0
         repeat cursor = redis.call('zscan', KEYS[1], cursor)[1] until cursor == 0";
     for request in [&["SET", "{a}before", "1"][..], &["EVAL", endless, "1", "{a}z"], &["INCR", "{a}before"]] {
-        send(&mut client, request);
+        client.request(request).unwrap();
     }
-    assert_eq!(next(&mut client), "OK");
+    assert_eq!(client.reply(), "OK");
     cluster.eventually("its slot is busy", || connect(port).ask("GET {a}zhalf").contains("BUSY"));
     assert!(other.ask("SET {a}x 1").contains("BUSY"));
     assert_eq!(other.ask("SET b 1"), "OK");
     assert_eq!(eval(&mut other, "return redis.call('incr', KEYS[1])", &["b"]), "(integer) 2");
     assert!(other.ask("FUNCTION KILL").contains("only call SCRIPT KILL"));
     assert_eq!(other.ask("SCRIPT KILL"), "OK");
-    assert!(next(&mut client).contains("killed by user"));
-    assert_eq!(next(&mut client), "(integer) 2");
+    assert!(client.reply().contains("killed by user"));
+    assert_eq!(client.reply(), "(integer) 2");
     assert_eq!(
         [other.ask("EXISTS {a}zhalf"), other.ask("SCRIPT KILL")],
         ["(integer) 0", "(error) NOTBUSY No scripts in execution right now."]
@@ -78,7 +69,7 @@ fn a_script_without_keys_sees_all_that_its_node_leads_with_its_own_writes() {
         return table.concat({gone, #redis.call('keys', '*'), redis.call('dbsize'), redis.call('spublish', 'news', 'done'),
             redis.call('pubsub', 'shardnumsub', 'news')[2], redis.call('info', 'cluster'):match('cluster_enabled:%d')}, ' ')";
     assert_eq!(eval(&mut client, flush, &[]), "\"31 30 30 1 1 cluster_enabled:1\"");
-    assert!(next(&mut listener).contains("done"));
+    assert!(listener.reply().contains("done"));
     assert_eq!(client.ask("DBSIZE"), "(integer) 30");
     // So does a transaction, with or without a key.
     for first in ["PING", "EXISTS a", "DEL a"] {
@@ -110,7 +101,7 @@ fn what_a_script_was_answered_is_what_every_copy_does() {
     let mut drawn = Vec::new();
     for _ in 0..20 {
         client.send(&round.map(|words| words.iter().collect::<OwnedArgs>().encoded().to_vec()).concat());
-        let replies = round.map(|_| next(&mut client));
+        let replies = round.map(|_| client.reply());
         let lines = [0, 1, 2, 6, 10].iter().flat_map(|at| replies[*at].lines().skip(usize::from(*at == 6)));
         drawn.extend(lines.map(|line| line.split('"').nth(1).unwrap().to_owned()));
     }
@@ -137,9 +128,9 @@ fn long_scripts_and_plain_writes_of_one_key_lose_nothing() {
         for request in requests {
             scope.spawn(move || {
                 let mut client = connect(port);
-                (0..100).for_each(|_| send(&mut client, request));
+                (0..100).for_each(|_| client.request(request).unwrap());
                 (0..100)
-                    .map(|_| next(&mut client))
+                    .map(|_| client.reply())
                     .for_each(|reply| assert!(!reply.contains("error"), "{reply}"));
             });
         }
@@ -176,7 +167,7 @@ fn what_a_script_reads_is_tracked_and_what_it_calls_is_counted() {
     for keys in [&["a"][..], &[]] {
         eval(&mut client, "return redis.call('strlen', 'a')", keys);
         assert_eq!(other.ask("SET a 1"), "OK");
-        assert!(next(&mut client).contains("invalidate"));
+        assert!(client.reply().contains("invalidate"));
     }
     // Its own write has the key forgotten without a word, and the read comes behind that.
     assert_eq!(
@@ -187,7 +178,7 @@ fn what_a_script_reads_is_tracked_and_what_it_calls_is_counted() {
         assert_eq!(client.ask("CLIENT CACHING YES"), "OK");
         eval(&mut client, "redis.call('set', 'a', 2) return redis.call('get', 'a')", keys);
         assert_eq!(other.ask("SET a 1"), "OK");
-        assert!(next(&mut client).contains("invalidate"));
+        assert!(client.reply().contains("invalidate"));
     }
     assert!(other.ask("INFO commandstats").contains("cmdstat_strlen:calls="));
 }
@@ -205,7 +196,7 @@ fn a_transaction_s_reads_are_executed_only_where_they_are_answered() {
     for request in ["MULTI", "GET {a}absent", "SET {a}there 1", "EXEC"] {
         client.ask(request);
     }
-    let first = next(&mut listener);
+    let first = listener.reply();
     assert!(first.contains("{a}there"), "{first}");
 }
 
@@ -367,7 +358,7 @@ fn what_a_killed_client_has_written_is_also_published() {
         // A script, because it takes effect behind the last of those.
         let written = eval(&mut connect(port), &format!("return tonumber(redis.call('get', '{key}'))"), &[]);
         for _ in 0..written.replace("(integer) ", "").parse::<u32>().unwrap() {
-            assert!(next(&mut subscriber).contains("message"));
+            assert!(subscriber.reply().contains("message"));
         }
     }
 }

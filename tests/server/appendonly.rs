@@ -43,9 +43,7 @@ fn file(dir: &str, name: &str) -> PathBuf {
 /// Sends requests, whose words are split at `|` if they have one and else at spaces. None may fail.
 fn write(client: &mut Client, requests: &[&str]) {
     for request in requests {
-        let args: OwnedArgs = request.split(if request.contains('|') { '|' } else { ' ' }).collect();
-        client.send(args.encoded());
-        let reply = client.next().expect("a reply").to_string();
+        let reply = client.call(request.split(if request.contains('|') { '|' } else { ' ' }));
         assert!(!reply.contains("(error)"), "{request}: {reply}");
     }
 }

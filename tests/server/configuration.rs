@@ -130,8 +130,7 @@ fn a_node_starts_with_whatever_acl_save_has_written() {
         ("d", &["(+get ~a))"]),
         ("e", &["on", "%R~*", "%W~*", "~x", "+psync"]),
     ] {
-        admin.send(OwnedArgs::from_iter([&["ACL", "SETUSER", name], rules].concat()).encoded());
-        assert_eq!(admin.next().expect("a reply").to_string(), "OK");
+        assert_eq!(admin.call([&["ACL", "SETUSER", name], rules].concat()), "OK");
     }
     let before = admin.ask("ACL LIST");
     assert!(before.contains("user e on ~* "), "{before}");

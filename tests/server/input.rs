@@ -70,9 +70,7 @@ fn a_request_of_many_arguments_and_a_large_value_arrive_whole() {
     assert_eq!(client.next().expect("a reply").to_string(), "OK");
     assert_eq!(client.ask("DBSIZE"), "(integer) 100000");
     let value = vec![b'x'; 8 << 20];
-    let large: OwnedArgs = [&b"SET"[..], b"large", &value].into_iter().collect();
-    client.send(large.encoded());
-    assert_eq!(client.next().expect("a reply").to_string(), "OK");
+    assert_eq!(client.call([&b"SET"[..], b"large", &value]), "OK");
     assert_eq!(client.ask("STRLEN large"), format!("(integer) {}", value.len()));
 }
 

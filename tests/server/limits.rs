@@ -47,9 +47,7 @@ fn a_client_that_never_reads_costs_little_and_the_others_nothing() {
     let node = Node::start(&[]);
     let mut other = node.connect();
     let value = vec![b'x'; 1 << 20];
-    let set: OwnedArgs = [&b"SET"[..], b"large", &value].into_iter().collect();
-    other.send(set.encoded());
-    assert_eq!(other.next().expect("a reply").to_string(), "OK");
+    assert_eq!(other.call([&b"SET"[..], b"large", &value]), "OK");
     let before = node.resident();
     let mut greedy = node.connect();
     greedy.stream.set_write_timeout(Some(Duration::from_millis(500))).expect("a timeout");
@@ -90,9 +88,7 @@ fn a_reply_beyond_the_output_limit_closes_the_connection() {
     for n in 0..8 {
         let value = vec![b'x'; 4 << 20];
         let key = format!("k{n}");
-        let set: OwnedArgs = [&b"SET"[..], key.as_bytes(), &value].into_iter().collect();
-        client.send(set.encoded());
-        assert_eq!(client.next().expect("a reply").to_string(), "OK");
+        assert_eq!(client.call([&b"SET"[..], key.as_bytes(), &value]), "OK");
     }
     let mut greedy = node.connect();
     greedy.send(b"MGET k0 k1 k2 k3 k4 k5 k6 k7\r\n");
@@ -103,10 +99,8 @@ fn a_reply_beyond_the_output_limit_closes_the_connection() {
 fn replies_that_a_client_did_not_wait_for_reach_nobody_else() {
     let node = Node::start(&["--io-threads", "1"]);
     let value = vec![b'x'; 10 << 10];
-    let set: OwnedArgs = [&b"SET"[..], b"large", &value].into_iter().collect();
     let mut other = node.connect();
-    other.send(set.encoded());
-    assert_eq!(other.next().expect("a reply").to_string(), "OK");
+    assert_eq!(other.call([&b"SET"[..], b"large", &value]), "OK");
     for _ in 0..50 {
         // More replies than are written at once; when the later ones are, nobody is there any more.
         let mut hasty = node.connect();
@@ -142,9 +136,7 @@ fn maxmemory_refuses_or_evicts_as_the_policy_says() {
         [("allow-oom", "'set', KEYS[1], 1", "OK"), ("no-writes", "'get', KEYS[1]", "\"1\"")]
     {
         let text = format!("#!lua flags={flag}\nreturn redis.call({call})");
-        let script: OwnedArgs = ["EVAL", &text, "1", "a0"].into_iter().collect();
-        client.send(script.encoded());
-        assert_eq!(client.next().expect("a reply").to_string(), reply, "scripts that say so go on");
+        assert_eq!(client.call(["EVAL", &text, "1", "a0"]), reply, "scripts that say so go on");
     }
     assert_eq!(client.ask("DEL a0"), "(integer) 1", "and so do removals");
     assert_eq!(client.ask("CONFIG SET maxmemory-policy allkeys-lru"), "OK");

@@ -5,7 +5,6 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 
 use nix::sys::signal::Signal;
-use slotcast_wire::args::OwnedArgs;
 
 use crate::node::{Node, until};
 
@@ -115,8 +114,7 @@ fn a_file_is_brought_along_once_or_into_a_server_that_runs() {
     client.ask("MSET a 1 b 2");
     client.ask("RPUSH list x y");
     let library = "#!lua name=mine\nredis.register_function('f', function() return 7 end)";
-    client.send(["FUNCTION", "LOAD", library].iter().collect::<OwnedArgs>().encoded());
-    assert_eq!(client.next().expect("a reply").to_string(), "\"mine\"");
+    assert_eq!(client.call(["FUNCTION", "LOAD", library]), "\"mine\"");
     assert_eq!(client.ask("SAVE"), "OK");
     drop(node);
     let file = format!("{from}/dump.rdb");

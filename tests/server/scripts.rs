@@ -13,13 +13,8 @@ fn send(client: &mut Client, script: &str) {
     client.send(["EVAL", script, "0"].iter().collect::<OwnedArgs>().encoded());
 }
 
-fn next(client: &mut Client) -> String {
-    client.next().unwrap().to_string()
-}
-
 fn eval(client: &mut Client, script: &str) -> String {
-    send(client, script);
-    next(client)
+    client.call(["EVAL", script, "0"])
 }
 
 /// With one thread for all connections, which a script must not keep.
@@ -35,7 +30,7 @@ fn a_script_that_has_not_written_can_be_killed_and_one_that_has_cannot() {
     until("the node is busy", || other.ask("PING").contains("BUSY"));
     assert!(other.ask("GET a").contains("BUSY") && other.ask("SHUTDOWN").contains("BUSY"));
     assert_eq!(other.ask("SCRIPT KILL"), "OK");
-    assert!(next(&mut client).contains("killed by user"));
+    assert!(client.reply().contains("killed by user"));
     assert_eq!(other.ask("PING"), "PONG");
     send(&mut client, "redis.call('set', 'a', 1) while true do end");
     until("the node is busy", || other.ask("GET a").contains("BUSY"));
@@ -56,7 +51,7 @@ fn requests_for_a_database_that_a_script_holds_wait_and_are_then_told_so() {
     assert!(queued.ask("EXEC").contains("EXECABORT Transaction discarded because of: BUSY"));
     assert!(other.ask("FLUSHALL").contains("BUSY") && other.ask("SWAPDB 0 3").contains("BUSY"));
     assert_eq!(other.ask("SCRIPT KILL"), "OK");
-    assert!(next(&mut script).contains("killed by user"));
+    assert!(script.reply().contains("killed by user"));
     assert_eq!(queued.ask("GET a"), "\"1\"");
 }
 
@@ -97,8 +92,8 @@ fn flushall_uses_no_processor_while_it_waits_for_a_script() {
     assert_eq!(early, Err(ErrorKind::WouldBlock), "FLUSHALL has not waited");
     flusher.stream.set_nonblocking(false).unwrap();
     assert_eq!(other.ask("SCRIPT KILL"), "OK");
-    assert!(next(&mut script).contains("killed by user"));
-    assert_eq!([next(&mut flusher), script.ask("DBSIZE")], ["OK", "(integer) 0"]);
+    assert!(script.reply().contains("killed by user"));
+    assert_eq!([flusher.reply(), script.ask("DBSIZE")], ["OK", "(integer) 0"]);
 }
 
 #[test]
@@ -163,10 +158,10 @@ fn what_a_script_does_is_tracked_shown_and_counted() {
     client.ask("HELLO 3");
     assert_eq!([client.ask("CLIENT TRACKING ON"), monitor.ask("MONITOR")], ["OK", "OK"]);
     eval(&mut client, "redis.pcall('incrby', 'b', 'x') return redis.call('get', 'a')");
-    let lines = [(); 3].map(|()| next(&mut monitor));
+    let lines = [(); 3].map(|()| monitor.reply());
     assert!(lines[0].contains("\"EVAL\"") && lines[2].ends_with("[0 lua] \"get\" \"a\""), "{lines:?}");
     assert_eq!(other.ask("SET a 2"), "OK");
-    assert!(next(&mut client).contains("invalidate"));
+    assert!(client.reply().contains("invalidate"));
     let stats = other.ask("INFO commandstats");
     let incrby = stats.split("cmdstat_").find(|line| line.starts_with("incrby:")).unwrap();
     assert!(incrby.contains(":calls=1,") && incrby.contains("failed_calls=1"), "{incrby}");
@@ -205,7 +200,7 @@ fn a_script_reaches_other_databases_and_leaves_its_connection_where_it_was() {
         redis.call('set', 'moved', redis.call('llen', 'queue')) redis.call('move', 'moved', 0)
         redis.call('select', 0) return redis.call('incr', 'moved')";
     assert_eq!(eval(&mut client, script), "(integer) 3");
-    assert!(next(&mut third).contains("job"));
+    assert!(third.reply().contains("job"));
     assert_eq!(
         [client.ask("GET n"), client.ask("DBSIZE"), third.ask("DBSIZE")],
         ["\"1\"", "(integer) 2", "(integer) 1"]

@@ -53,10 +53,7 @@ fn fill(client: &mut Client) {
         &["FUNCTION", "LOAD", "REPLACE", library],
         &["ACL", "SETUSER", "shop", "reset", "on", ">secret", "~cart:*", "+get", "(~log:* +set)"],
     ] {
-        until("it takes writes", || {
-            client.send(words.iter().collect::<OwnedArgs>().encoded());
-            !client.next().expect("a reply").to_string().contains("(error)")
-        });
+        until("it takes writes", || !client.call(words).contains("(error)"));
     }
 }
 

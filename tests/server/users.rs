@@ -189,8 +189,7 @@ fn users_of_the_configuration_are_there() {
 fn a_script_may_do_what_its_user_may() {
     let (_node, mut admin, mut user) = limited("~a* %R~r* &news +@all -@dangerous +sort -xinfo|groups -time");
     let library = "#!lua name=all\nredis.register_function('any', function(_, words) return redis.call(unpack(words)) end)";
-    admin.send(["FUNCTION", "LOAD", library].into_iter().collect::<OwnedArgs>().encoded());
-    assert_eq!(admin.next().unwrap().to_string(), "\"all\"");
+    assert_eq!(admin.call(["FUNCTION", "LOAD", library]), "\"all\"");
     let (key, command) = ("can't access at least one of the keys", "can't run this command");
     for (words, part) in [
         ("set a 1", "OK"),

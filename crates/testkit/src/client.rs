@@ -153,6 +153,19 @@ impl Client {
         }
     }
 
+    /// The next frame as text.
+    #[track_caller]
+    pub fn reply(&mut self) -> String {
+        self.next().expect("a reply").to_string()
+    }
+
+    /// One request whose words may hold any bytes, and its reply as text.
+    #[track_caller]
+    pub fn call(&mut self, words: impl IntoIterator<Item = impl AsRef<[u8]>>) -> String {
+        self.send(OwnedArgs::from_iter(words).encoded());
+        self.reply()
+    }
+
     /// One request, its words split at spaces, and its reply as text.
     pub fn ask(&mut self, line: &str) -> String {
         let args: OwnedArgs = line.split(' ').collect();
