@@ -26,14 +26,17 @@ pub fn all(client: &mut Client, requests: impl IntoIterator<Item = impl AsRef<st
     }
 }
 
+/// Sets its flag when it is dropped, so that threads end also when an assertion fails.
+pub struct Stop<'a>(pub &'a AtomicBool);
+
+impl Drop for Stop<'_> {
+    fn drop(&mut self) {
+        self.0.store(true, Relaxed);
+    }
+}
+
 /// Repeats `write` on another thread for as long as `look` takes.
 pub fn beside(mut write: impl FnMut() + Send, look: impl FnOnce()) {
-    struct Stop<'a>(&'a AtomicBool);
-    impl Drop for Stop<'_> {
-        fn drop(&mut self) {
-            self.0.store(true, Relaxed);
-        }
-    }
     let is_over = AtomicBool::new(false);
     std::thread::scope(|scope| {
         let _stop = Stop(&is_over);

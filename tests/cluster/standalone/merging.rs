@@ -7,6 +7,7 @@ use slotcast_wire::frame::Frame;
 use slotcast_wire::redirect::Redirect;
 
 use super::{OFFSET, Plain, leader, start};
+use crate::moment_cases::Stop;
 use crate::nodes::{Cluster, ask, is_arranged};
 
 const TAGS: [&str; 3] = ["{a}", "{b}", "{c}"];
@@ -83,15 +84,6 @@ fn merge(cluster: &Cluster, node: usize) -> String {
 
 fn has_one_shard(port: u16) -> bool {
     ask(port, &["CLUSTER", "INFO"]).is_ok_and(|info| info.contains("cluster_shards:1\r\n"))
-}
-
-/// Ends the counting threads also when an assertion fails.
-struct Stop<'a>(&'a AtomicBool);
-
-impl Drop for Stop<'_> {
-    fn drop(&mut self) {
-        self.0.store(true, Relaxed);
-    }
 }
 
 fn merge_under_load(cluster: &Cluster) {
