@@ -7,6 +7,8 @@ from failover import FAULTS
 from suites import PYTHON, REDIS_RS
 
 HERE = Path(__file__).resolve().parent
+# A Python client's tests have a process of their own, like those of any other client. conftest.py is not for them.
+PYTEST = [PYTHON, "-m", "pytest", "--noconftest", "--capture=no", "-p", "no:cacheprovider", "-p", "lines"]
 KEYV = ["--prefix", HERE / "keyv"]
 
 
@@ -41,7 +43,7 @@ def ioredis(major):
 
 
 def python(name, folder, tolerance, **more):
-    return Client(name, folder, [PYTHON, "commands.py"], [PYTHON, "loop.py"], tolerance, speaks_tls=True,
+    return Client(name, folder, [*PYTEST, "commands.py"], [PYTHON, "loop.py"], tolerance, speaks_tls=True,
                   replicas=[PYTHON, "replicas.py"], **more)
 
 
@@ -53,7 +55,7 @@ def program(name, file, killed=None, **more):
 
 def python_program(name, file, **more):
     """These know no clusters."""
-    return Client(name, "programs", [PYTHON, file], alone="only", **more)
+    return Client(name, "programs", [*PYTEST, file], alone="only", **more)
 
 
 def caching(name, **more):
@@ -72,7 +74,7 @@ def clients():
         ioredis("5"),
         ioredis("6"),
         python("redis-py", "redis-py", {}, cache=[PYTHON, "cache.py"]),
-        Client("redis-py, the manual's recipes", "redis-py", [PYTHON, "recipes.py"], needs_slotcast=True),
+        Client("redis-py, the manual's recipes", "redis-py", [*PYTEST, "recipes.py"], needs_slotcast=True),
         Client("redis-py's own JSON and BF tests", "redis-py", [PYTHON, "upstream.py"], needs_slotcast=True, alone="only"),
         Client("redis-rs", "redis-rs", [rust, "commands"], [rust, "loop"], speaks_tls=True, cache=[rust, "cache"],
                replicas=[rust, "replicas"]),
@@ -80,8 +82,8 @@ def clients():
         Client("node-redis, JSON and BF", "caches", ["node", "json_and_bloom.mjs"], needs_slotcast=True, alone="too"),
         caching("valkey-glide", zones=["node", "zones.mjs"]),
         python("redis-cli", "redis-cli", allowance(4), knows_one_node=True),
-        Client("operating", "redis-cli", [PYTHON, "operating.py"], needs_slotcast=True, brings_cluster=True),
-        Client("bytes", "bytes", [PYTHON, "commands.py"]),
+        Client("operating", "redis-cli", [*PYTEST, "operating.py"], needs_slotcast=True, brings_cluster=True),
+        Client("bytes", "bytes", [*PYTEST, "commands.py"]),
         program("BullMQ", "jobs.mjs", killed=0, plain=["node", "jobs.mjs", "loop"]),
         # ioredis sends a script again whose answer died with its node; then the lock is taken, or given back, already.
         program("redlock", "locks.mjs", killed=1),
@@ -90,8 +92,8 @@ def clients():
         Client("Keyv's suite", "../../clients/node", ["npm", "test", "--silent", *KEYV], needs_slotcast=True, brings_cluster=True),
         program("express-session", "sessions.mjs", killed=4),
         python_program("Celery", "celery_tasks.py", plain=[PYTHON, "celery_loop.py"], sentinel=[PYTHON, "celery_loop.py", "sentinel"]),
-        python_program("RQ", "rq_jobs.py", plain=[PYTHON, "rq_jobs.py", "loop"]),
-        Client("plain clients on three shards", "programs", [PYTHON, "newcomer.py"], needs_slotcast=True, brings_cluster=True),
+        python_program("RQ", "rq_jobs.py", plain=[PYTHON, "rq_jobs.py"]),
+        Client("plain clients on three shards", "programs", [*PYTEST, "newcomer.py"], needs_slotcast=True, brings_cluster=True),
         Client("Django's cache", "programs", plain=[PYTHON, "django_cache.py"]),
         Client("ioredis 5, not as a cluster client", "programs", sentinel=["node", "sentinels.mjs", "ioredis"]),
         Client("node-redis 5, not as a cluster client", "programs", sentinel=["node", "sentinels.mjs", "node-redis"]),

@@ -83,7 +83,7 @@ def run(client, subtests):
                 with subtests.test():
                     pytest.skip(line.removeprefix("SKIPPED "))
         if done.returncode != 0:
-            pytest.fail(f"ended with {done.returncode}: {done.stderr[-800:]}", pytrace=False)
+            pytest.fail(f"ended with {done.returncode}: {(done.stderr or done.stdout)[-800:]}", pytrace=False)
         if client.last_line:
             assert done.stdout.rstrip().endswith(client.last_line)
         else:

@@ -1,13 +1,11 @@
-"""usage: NODE=host:port celery_tasks.py    Celery: tasks through a broker and results in a backend, both in the same server."""
+"""usage: NODE=host:port pytest celery_tasks.py    Celery: tasks through a broker and results in a backend, both in the same server."""
 
 import os
-import sys
 import time
 
+import pytest
 from celery import Celery, chain, chord, group
 from celery.contrib.testing.worker import start_worker
-
-from tap import equal, run, test
 
 URL = f"redis://{os.environ['NODE']}"
 PATIENCE = 45
@@ -37,37 +35,33 @@ def refuse():
     raise ValueError("no")
 
 
-@test
-def tasks_are_done_and_their_results_kept():
+@pytest.fixture(scope="module", autouse=True)
+def worker():
+    with start_worker(app, pool="threads", concurrency=4, perform_ping_check=False, loglevel="ERROR", shutdown_timeout=PATIENCE):
+        yield
+
+
+def test_tasks_are_done_and_their_results_kept():
     results = [add.delay(number, 1) for number in range(50)]
-    equal([result.get(timeout=PATIENCE) for result in results], [number + 1 for number in range(50)])
-    equal(results[0].successful(), True)
+    assert [result.get(timeout=PATIENCE) for result in results] == [number + 1 for number in range(50)]
+    assert results[0].successful() is True
     results[0].forget()
 
 
-@test
-def groups_chains_and_chords():
-    equal(group(add.s(number, number) for number in range(5))().get(timeout=PATIENCE), [0, 2, 4, 6, 8])
-    equal(chain(add.s(1, 2), add.s(3), add.s(4))().get(timeout=PATIENCE), 10)
-    equal(chord(add.s(number, 1) for number in range(10))(total.s()).get(timeout=PATIENCE), 55)
+def test_groups_chains_and_chords():
+    assert group(add.s(number, number) for number in range(5))().get(timeout=PATIENCE) == [0, 2, 4, 6, 8]
+    assert chain(add.s(1, 2), add.s(3), add.s(4))().get(timeout=PATIENCE) == 10
+    assert chord(add.s(number, 1) for number in range(10))(total.s()).get(timeout=PATIENCE) == 55
 
 
-@test
-def what_fails_is_tried_again_or_told():
-    equal(third_time.delay().get(timeout=PATIENCE), 2)
+def test_what_fails_is_tried_again_or_told():
+    assert third_time.delay().get(timeout=PATIENCE) == 2
     failed = refuse.delay()
-    equal(repr(failed.get(timeout=PATIENCE, propagate=False)), "ValueError('no')")
-    equal(failed.state, "FAILURE")
+    assert repr(failed.get(timeout=PATIENCE, propagate=False)) == "ValueError('no')"
+    assert failed.state == "FAILURE"
 
 
-@test
-def a_task_waits_for_its_time():
+def test_a_task_waits_for_its_time():
     began = time.monotonic()
-    equal(add.apply_async((1, 2), countdown=1).get(timeout=PATIENCE), 3)
+    assert add.apply_async((1, 2), countdown=1).get(timeout=PATIENCE) == 3
     assert time.monotonic() - began > 0.9, "it was done early"
-
-
-if __name__ == "__main__":
-    with start_worker(app, pool="threads", concurrency=4, perform_ping_check=False, loglevel="ERROR", shutdown_timeout=PATIENCE):
-        code = run()
-    sys.exit(code)

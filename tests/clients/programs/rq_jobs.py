@@ -1,20 +1,23 @@
-"""usage: NODE=host:port rq_jobs.py    RQ: functions that other processes call, from queues in lists and sorted sets.
-With `loop`, as ../failover.py wants it; the worker is then at OTHER_NODE=host:port."""
+"""usage: NODE=host:port pytest rq_jobs.py    RQ: functions that other processes call, from queues in lists and sorted sets.
+As a program it is a loop, as ../failover.py wants it; the worker is then at OTHER_NODE=host:port."""
 
 import os
 import subprocess
 import sys
+from contextlib import contextmanager
 from datetime import timedelta
 from pathlib import Path
 
+import pytest
 from redis import Redis
 from rq import Queue, Retry
 from rq.job import JobStatus
 from rq.registry import FailedJobRegistry, FinishedJobRegistry
 
+sys.path.insert(0, str(Path(__file__).resolve().parents[3] / "scripts/lib"))
 from looping import loop
 from rq_functions import double, fail_until
-from tap import equal, eventually, run, test
+from waiting import wait_until
 
 HOST, PORT = os.environ["NODE"].split(":")
 REDIS = Redis(HOST, int(PORT), socket_timeout=30)
@@ -22,36 +25,33 @@ OVER = (JobStatus.FINISHED, JobStatus.FAILED)
 
 
 def wait_for(*jobs):
-    eventually(lambda: all(job.get_status() in OVER for job in jobs), "the jobs are over")
+    wait_until("the jobs are over", lambda: all(job.get_status() in OVER for job in jobs), 45, pause=0.02, tolerated=())
 
 
-@test
-def jobs_are_done_and_their_results_kept():
+def test_jobs_are_done_and_their_results_kept():
     high, low = Queue("high", connection=REDIS), Queue("low", connection=REDIS)
     jobs = [queue.enqueue(double, number) for number in range(10) for queue in (low, high)]
     wait_for(*jobs)
-    equal([job.return_value() for job in jobs], [2 * number for number in range(10) for _ in "ab"])
-    equal((len(high), len(FinishedJobRegistry(queue=low))), (0, 10))
+    assert [job.return_value() for job in jobs] == [2 * number for number in range(10) for _ in "ab"]
+    assert (len(high), len(FinishedJobRegistry(queue=low))) == (0, 10)
 
 
-@test
-def what_fails_is_tried_again_and_kept():
+def test_what_fails_is_tried_again_and_kept():
     queue = Queue("low", connection=REDIS)
     again = queue.enqueue(fail_until, "again", 3, retry=Retry(max=2))
     never = queue.enqueue(fail_until, "never", 9, retry=Retry(max=1))
     wait_for(again, never)
-    equal((again.get_status(), never.get_status()), (JobStatus.FINISHED, JobStatus.FAILED))
-    equal(FailedJobRegistry(queue=queue).get_job_ids(), [never.id])
+    assert (again.get_status(), never.get_status()) == (JobStatus.FINISHED, JobStatus.FAILED)
+    assert FailedJobRegistry(queue=queue).get_job_ids() == [never.id]
 
 
-@test
-def jobs_wait_for_others_and_for_their_time():
+def test_jobs_wait_for_others_and_for_their_time():
     queue = Queue("low", connection=REDIS)
     later, much_later = (queue.enqueue_in(timedelta(seconds=seconds), double, 3) for seconds in (1, 3600))
     second = queue.enqueue(double, 2, depends_on=queue.enqueue(double, 1))
     wait_for(second, later)
-    equal((second.return_value(), later.return_value()), (4, 6))
-    equal(much_later.get_status(), JobStatus.SCHEDULED)
+    assert (second.return_value(), later.return_value()) == (4, 6)
+    assert much_later.get_status() == JobStatus.SCHEDULED
     assert much_later.id in queue.scheduled_job_registry.get_job_ids()
 
 
@@ -68,16 +68,24 @@ def keep_working():
     return loop(step, lambda: [f"{key} is {runs}" for key, runs in zip(counters, REDIS.mget(counters)) if runs != b"1"])
 
 
-def main():
+@contextmanager
+def running_worker():
     node = os.environ.get("OTHER_NODE", os.environ["NODE"])
     words = ["worker", "--with-scheduler", "--quiet", "--url", f"redis://{node}", "high", "low"]
     worker = subprocess.Popen([Path(sys.executable).with_name("rq"), *words], stdout=sys.stderr, start_new_session=True)
     try:
-        return keep_working() if sys.argv[1:] == ["loop"] else run()
+        yield
     finally:
         os.killpg(worker.pid, 9)
         worker.wait()
 
 
+@pytest.fixture(scope="module", autouse=True)
+def worker():
+    with running_worker():
+        yield
+
+
 if __name__ == "__main__":
-    sys.exit(main())
+    with running_worker():
+        keep_working()

@@ -1,14 +1,15 @@
-"""usage: recipes.py    (CLUSTER_NODE=host:port)
+"""usage: pytest recipes.py    (CLUSTER_NODE=host:port)
 The recipes for client-side caching in docs/reference/clients.md. Python's runs as it is printed. For Java's and Go's, a plain socket sends the
 commands that Jedis and rueidis send for a cached read."""
 
 import os
 import re
 import socket
-import time
 from pathlib import Path
 
 from redis.cluster import RedisCluster
+
+from waiting import wait_until
 
 HOST, PORT = os.environ["CLUSTER_NODE"].split(":")
 KEY = "user:7:name"
@@ -21,7 +22,7 @@ def gets():
     return plain.get_redis_connection(leader).info("commandstats")["cmdstat_get"]["calls"]
 
 
-def python():
+def test_python_caches_and_sees_a_change():
     page = (Path(__file__).resolve().parents[3] / "docs/reference/clients.md").read_text()
     [recipe] = [block for block in re.findall(r"```python\n(.*?)```", page, re.DOTALL) if "CacheConfig" in block]
     plain.set(KEY, "Ada")
@@ -31,10 +32,7 @@ def python():
     assert names["name"] == names["cache"].get(KEY) == b"Ada"
     assert gets() == before, "the second read went to the cluster"
     plain.set(KEY, "Grace")
-    end = time.monotonic() + PATIENCE_S
-    while names["cache"].get(KEY) != b"Grace":
-        assert time.monotonic() < end, "the old value stays"
-        time.sleep(0.01)
+    wait_until("the new value is read", lambda: names["cache"].get(KEY) == b"Grace", PATIENCE_S, pause=0.01, tolerated=())
 
 
 def read_until(connection, wanted):
@@ -57,16 +55,11 @@ def is_invalidated_after(*commands):
     return replies
 
 
-def jedis():
+def test_the_commands_of_jedis():
     replies = is_invalidated_after("CLIENT TRACKING ON", f"GET {KEY}")
     version = re.search(rb"server\r\n\$5\r\nredis\r\n\$7\r\nversion\r\n\$\d+\r\n(\d+)\.(\d+)", replies)
     assert version and tuple(map(int, version.groups())) >= (7, 4), replies
 
 
-def rueidis():
+def test_the_commands_of_rueidis():
     is_invalidated_after("CLIENT TRACKING ON OPTIN", "CLIENT CACHING YES", "MULTI", f"PTTL {KEY}", f"GET {KEY}", "EXEC")
-
-
-for name, test in [("Python's caches, and sees a change", python), ("the commands of Jedis", jedis), ("the commands of rueidis", rueidis)]:
-    test()
-    print(f"ok - {name}", flush=True)
