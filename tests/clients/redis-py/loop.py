@@ -7,68 +7,19 @@ import os
 import sys
 import threading
 import time
+from pathlib import Path
 
 import redis
 from redis.cluster import RedisCluster
 
+sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "programs"))
+from looping import Loop, new_report
+
 THREADS = 4
 KEYS_PER_THREAD = 75
 EVERY_S = 0.05
-NOTABLE_MS = 100
-MAX_EVENTS = 2000
 
 HOST, PORT = os.environ["CLUSTER_NODE"].split(":")
-
-
-class Loop:
-    """One thread's keys: the last acknowledged value of each, and the values whose fate is unknown."""
-
-    def __init__(self, client, number):
-        self.client = client
-        self.prefix = f"loop:redis-py:{number}"
-        self.acked, self.maybe = {}, {}
-        self.report = {"calls": 0, "events": [], "stale": [], "lost": [], "longest_ms": 0}
-
-    def timed(self, call, *words):
-        """One call; gives (reply, error). Failures and slow calls become events."""
-        at, start = time.time(), time.monotonic()
-        reply = error = None
-        try:
-            reply = call(*words)
-        except Exception as caught:  # whatever the application would have seen
-            error = f"{type(caught).__name__}: {caught}"[:200]
-        took_ms = (time.monotonic() - start) * 1000
-        self.report["calls"] += 1
-        self.report["longest_ms"] = max(self.report["longest_ms"], took_ms)
-        if (error or took_ms > NOTABLE_MS) and len(self.report["events"]) < MAX_EVENTS:
-            self.report["events"].append({"at": at * 1000, "took_ms": took_ms, "error": error})
-        return reply, error
-
-    def step(self, i):
-        key, value = f"{self.prefix}:{i % KEYS_PER_THREAD}", str(i)
-        _, error = self.timed(self.client.set, key, value)
-        if error:
-            self.maybe.setdefault(key, set()).add(value)
-        else:
-            self.acked[key], self.maybe[key] = value, set()
-        found, error = self.timed(self.client.get, key)
-        if not error and not self.allowed(key, found):
-            self.report["stale"].append(f"{key}: read {found}, acknowledged {self.acked.get(key)} ({time.time() * 1000:.0f})")
-
-    def allowed(self, key, found):
-        return found == self.acked.get(key) or found in self.maybe.get(key, ())
-
-    def run(self, stop):
-        i = 0
-        while not stop.wait(EVERY_S):
-            self.step(i)
-            i += 1
-
-    def check(self):
-        for key in set(self.acked) | set(self.maybe):
-            found = self.client.get(key)
-            if not self.allowed(key, found):
-                self.report["lost"].append(f"{key}: found {found}, acknowledged {self.acked.get(key)}")
 
 
 class Subscriber(threading.Thread):
@@ -129,11 +80,11 @@ def main():
     publisher = threading.Thread(target=subscriber.publish)
     subscriber.subscribed.wait()
     publisher.start()
-    loops = [Loop(client, n) for n in range(THREADS)]
+    loops = [Loop(client, f"loop:redis-py:{n}", KEYS_PER_THREAD) for n in range(THREADS)]
     for loop in loops:
         loop.step(0)
     stop = threading.Event()
-    threads = [threading.Thread(target=loop.run, args=(stop,)) for loop in loops]
+    threads = [threading.Thread(target=loop.run, args=(stop, EVERY_S)) for loop in loops]
     for thread in threads:
         thread.start()
     print("running", flush=True)
@@ -142,7 +93,7 @@ def main():
     subscriber.stop.set()
     for thread in (*threads, publisher, subscriber):
         thread.join()
-    whole = {"calls": 0, "events": [], "stale": [], "lost": [], "longest_ms": 0}
+    whole = new_report()
     for loop in loops:
         loop.check()
         for name, value in loop.report.items():
