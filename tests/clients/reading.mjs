@@ -1,6 +1,6 @@
 // Writes keys and reads them back where the client reads from replicas, which may be a moment behind.
 import assert from "node:assert/strict";
-import { setTimeout as sleep } from "node:timers/promises";
+import { eventually } from "../../clients/node/test/eventually.js";
 
 const PATIENCE_MS = 5_000;
 const KEYS = 20;
@@ -12,11 +12,7 @@ export async function writeAndRead({ set, get }) {
     for (let key = 0; key < KEYS; key++) {
       const [name, value] = [`{read}:${key}`, String(round)];
       assert.equal(await set(name, value), "OK");
-      const end = Date.now() + PATIENCE_MS;
-      while ((await get(name)) !== value) {
-        assert.ok(Date.now() < end, `${name} is not ${value} within ${PATIENCE_MS} ms`);
-        await sleep(1);
-      }
+      await eventually(async () => (await get(name)) === value, `${name} is ${value}`, PATIENCE_MS, 1);
     }
   }
   console.log("ok - reads what it has written");

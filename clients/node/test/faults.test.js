@@ -6,6 +6,7 @@ import calculateSlot from "cluster-key-slot";
 import { Cluster, Redis } from "ioredis";
 import { NearCache } from "../src/cache.js";
 import { eventually, startCluster, startLine, startNode } from "./cluster.js";
+import { during } from "./setup.js";
 
 const KEYS = Array.from({ length: 40 }, (_, n) => `key:${n}`);
 const LOGIN = { username: "shop", password: "secret" };
@@ -29,12 +30,6 @@ before(async () => {
 });
 afterEach(() => cluster.mend());
 after(() => cluster.stop());
-
-/** A client that ends with the test. */
-function during(t, client) {
-  t.after(() => client.disconnect());
-  return client.on("error", () => {}); // each command fails for itself
-}
 
 function cacheOver(t, client, options) {
   const cache = new NearCache(during(t, client), options);

@@ -2,13 +2,12 @@
 // What an application does with ioredis on a cluster; prints one line a test (TAP), exits 1 if one failed.
 import assert from "node:assert/strict";
 import { connect, load, security, startNode } from "./client.mjs";
+import { run, test } from "../programs/tests.mjs";
 import { eventually } from "../../../clients/node/test/eventually.js";
 
 const ioredis = await load(process.argv[2]);
 const cluster = connect(ioredis);
 const DEADLINE_MS = 15_000;
-const tests = [];
-const test = (name, body) => tests.push({ name, body });
 
 async function eachMaster(body) {
   return Promise.all(cluster.nodes("master").map(body));
@@ -352,25 +351,6 @@ test("a client with a wrong slot table is led right", async () => {
   }
 });
 
-async function main() {
-  await cluster.ping();
-  await eachMaster((node) => node.flushall());
-  let failed = 0;
-  for (const { name, body } of tests) {
-    let timer;
-    const late = new Promise((_, reject) => (timer = setTimeout(() => reject(new Error("timed out")), DEADLINE_MS)));
-    try {
-      await Promise.race([body(), late]);
-      console.log(`ok - ${name}`);
-    } catch (error) {
-      failed++;
-      console.log(`not ok - ${name}: ${String(error.message ?? error).split("\n").slice(0, 6).join(" | ")}`);
-    } finally {
-      clearTimeout(timer);
-    }
-  }
-  cluster.disconnect();
-  process.exit(failed ? 1 : 0);
-}
-
-await main();
+await cluster.ping();
+await eachMaster((node) => node.flushall());
+await run(DEADLINE_MS);

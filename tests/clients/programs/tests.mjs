@@ -47,10 +47,10 @@ export async function loop(step, lost = async () => []) {
   process.stdout.write(`${JSON.stringify(report)}\n`, () => process.exit(0));
 }
 
-export async function run() {
+export async function run(deadlineMs = DEADLINE_MS) {
   let failed = 0;
   for (const { name, body } of tests) {
-    const late = sleep(DEADLINE_MS, null, { ref: false }).then(() => assert.fail(`not over after ${DEADLINE_MS} ms`));
+    const late = sleep(deadlineMs, null, { ref: false }).then(() => assert.fail(`not over after ${deadlineMs} ms`));
     try {
       await Promise.race([body(), late]);
       console.log(`ok - ${name}`);
