@@ -4,8 +4,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 
-from clusters import join_redis, seed_flags
-from harness import HOST, Redis, Server, new_port, wait
+from clusters import SlotcastCluster, join_redis
+from harness import HOST, Redis, Server, wait
 from probe import ask
 
 NAME = "mymaster"
@@ -117,19 +117,12 @@ class Nodes(Deployment):
 
     def __init__(self, shards: int = 1, sentinels: bool = False, replica_ports: bool = True) -> None:
         super().__init__()
-        ports = sorted(new_port() for _ in range(3))
-        for port in ports:
-            host = Host([], port, port)
-            flags = [*seed_flags(ports), "--cluster-shards", shards]
-            if replica_ports:
-                host.replica_port = new_port()
-                flags += ["--replica-port", host.replica_port]
-            if sentinels:
-                host.master_port = new_port()
-                host.sentinel_port = new_port()
-                flags += ["--standalone-port", host.master_port, "--sentinel-port", host.sentinel_port]
-            host.servers.append(Server("slotcast", flags, port))
-            self.hosts.append(host)
+        cluster = SlotcastCluster(f"--cluster-shards {shards}", replicas=replica_ports, plain=sentinels)
+        cluster.start()
+        for server in cluster.servers:
+            ports = {name: server.port + offset for name, offset in cluster.offsets.items()}
+            master_port = ports.get("standalone-port", server.port)
+            self.hosts.append(Host([server], master_port, ports.get("replica-port", server.port), ports.get("sentinel-port", 0)))
         wait("the cluster is healthy", lambda: all(host.servers[0].call("CLUSTER", "HEALTH")[0] == "good" for host in self.hosts))
         wait("the preferred node leads", lambda: all(self.listed_by(host) is self.hosts[0] for host in self.hosts))
         if sentinels:
