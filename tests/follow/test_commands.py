@@ -6,6 +6,7 @@ import time
 from details import Exact, assert_same_details, details, dump, pairs
 from harness import Process, Redis, RedisCluster, Side, Slotcast, SlotcastCluster, caught_up, follow, new_port, slotcast, wait
 from resp import ReplyError
+from workload import library
 from writes import sequence
 
 # Among thousands, a few make a change that the source keeps from any replica: see docs/internals/import.md.
@@ -23,10 +24,6 @@ def following(source: Side, target: Side) -> Process:
 def send(side: Side, requests: str, **options: int) -> None:
     for request in requests.split(";"):
         side.call(*request.split(), **options)
-
-
-def library(name: str, result: int) -> str:
-    return f"#!lua name={name}\nredis.register_function('{name}', function() return {result} end)"
 
 
 def assert_libraries(target: Side, *texts: str) -> None:

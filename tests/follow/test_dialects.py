@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from details import pairs
 from harness import HOST, Redis, Server, Side, Slotcast, SlotcastCluster, follow, new_port, slotcast, wait
 from resp import Connection, ReplyError
 
@@ -34,10 +35,6 @@ def answer(side: Side | Connection, *words: object) -> Any:
         return side.call(*words)
     except ReplyError as error:
         return f"-{error}"
-
-
-def pairs(flat: list[Any]) -> dict[str, Any]:
-    return dict(zip(flat[::2], flat[1::2]))
 
 
 def test_scripts_and_functions_know_server() -> None:

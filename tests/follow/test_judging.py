@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from harness import PATIENCE_S, Redis, Side, Slotcast, SlotcastCluster, caught_up, follow, slotcast, wait
+from remedies import restart_with
 from resp import Connection, ReplyError
 from test_commands import following, send
 
@@ -155,9 +156,7 @@ def test_a_strict_restore_fails_until_every_key_is_kept() -> None:
 def restart_each(target: SlotcastCluster, ports: Sequence[int]) -> None:
     """With these standalone ports."""
     for node, port in zip(target.nodes, ports):
-        node.words += ["--standalone-port", port]
-        node.terminate()
-        node.launch()
+        restart_with(node, "--standalone-port", port)
         target.wait_serving()
 
 

@@ -7,8 +7,9 @@ import pytest
 from details import assert_same_details
 from harness import Redis, RedisCluster, Slotcast, SlotcastCluster, caught_up, follow, slotcast, wait
 from resp import encode, fields
-from test_commands import assert_libraries, following, library, send
+from test_commands import assert_libraries, following, send
 from test_judging import errors, fence, finish, requests
+from workload import library
 
 LOGGING = ("--appendonly", "yes", "--appendfsync", "always")
 TIES = f"SADD s {' '.join('abcdefghijklmnopqrstuvwxyz')}; SORT s BY w* ALPHA LIMIT 3 9 STORE sorted"

@@ -23,6 +23,7 @@ from harness import (
     replicated,
     wait,
 )
+from moves import following
 
 RESYNC = "WARNING: full resync"
 
@@ -52,12 +53,6 @@ def counting(source: Server) -> Iterator[None]:
 def assert_exact(source: Side, target: Side, tool: Process) -> None:
     caught_up(source, target, tool)
     assert_same(source, target)
-
-
-def following(source: Side, target: Side | str) -> Process:
-    tool = follow(source, target)
-    tool.wait_for("following: lag")
-    return tool
 
 
 def full_syncs(source: Server) -> int:
