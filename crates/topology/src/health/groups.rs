@@ -285,7 +285,7 @@ mod tests {
         let mut nodes = well();
         nodes.insert(id(2), Known::Silent(Default::default()));
         nodes.insert(id(3), Known::Says(leading(&[2, 3]), 0));
-        let expected = ["h:7003 says that it leads the shard", "2 of 3 copies", "has not answered"];
+        let expected = ["h:7003 says that it leads the shard", "2 of 3 replicas", "has not answered"];
         assert_says(&examine(&view(&[2], 3), &nodes), State::Down, &expected);
     }
 
