@@ -71,16 +71,19 @@ pub async fn fill(mut client: Client, stop: Arc<AtomicBool>) -> Client {
 
 /// Soon after the filling has stopped every node is within the lowest limit; how many keys were evicted. Only then, since
 /// writes wait for room only some way beyond a limit.
+///
+/// The limits are those in force: a node that returns to more keys than its own allows goes by the others' until they fit.
 pub fn check(world: &mut World, seed: u64) -> u64 {
     let most = |world: &World, figure: fn(&Context) -> u64| {
         world.nodes().iter().flatten().map(|node| figure(&node.server.context)).max().unwrap_or(0)
     };
     let fits = |world: &World| {
-        let is_within = |(node, limit): (&Option<Node>, u64)| {
-            let allowed = limit.min(LIMITS[1] + TABLE_SLACK);
-            node.as_ref().is_none_or(|node| node.server.context.used_memory() <= allowed)
-        };
-        !is_full(seed) || world.nodes().iter().zip(LIMITS).all(is_within)
+        let nodes = || world.nodes().iter().flatten();
+        let limit = |node: &Node| node.server.context.config.live().maxmemory.min(LIMITS[0]);
+        let lowest = nodes().map(limit).min().unwrap_or(0);
+        let is_within =
+            |node: &Node| node.server.context.used_memory() <= limit(node).min(lowest + TABLE_SLACK);
+        !is_full(seed) || nodes().all(is_within)
     };
     world.step_until(CATCHES_UP, fits);
     let evicted = most(world, |context| context.metrics.evicted_keys.count());
