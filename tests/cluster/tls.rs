@@ -36,7 +36,7 @@ fn ask_secure(port: u16, config: &Arc<ClientConfig>, request: &str) -> Result<St
 fn until_all_are_listed(asked: u16, config: &Arc<ClientConfig>, ports: &[u16]) {
     let lists_all = |slots: &str| ports.iter().all(|port| slots.contains(&format!(":{port}\r\n")));
     let slots = || ask_secure(asked, config, "CLUSTER SLOTS");
-    poll::value(LIMIT, slots, |slots| slots.as_deref().is_ok_and(lists_all));
+    poll::value(LIMIT, slots, |slots| slots.as_deref().is_ok_and(lists_all)).unwrap();
 }
 
 #[test]
