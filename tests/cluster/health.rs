@@ -7,7 +7,7 @@ use std::time::Instant;
 use slotcast_testkit::poll;
 use slotcast_testkit::ports::ports;
 
-use crate::nodes::{Cluster, Connection, LIMIT, ask, info_figure};
+use crate::nodes::{Cluster, Connection, LIMIT, ask, reported_figure};
 
 /// What a node says of the cluster: a word, then sentences.
 pub fn health(port: u16) -> Vec<String> {
@@ -67,7 +67,7 @@ fn health_is_not_good_before_a_follower_has_caught_up() {
     for _ in 0..400 {
         cluster.ask(&["BITOP", "NOT", "{a}text", "{a}text"]);
     }
-    let memory = |port| info_figure(port, "memory", "used_memory");
+    let memory = |port| reported_figure(port, "memory", "used_memory");
     cluster.ask(&["SETRANGE", "last", "20000000", "1"]);
     cluster.run(2);
     until_good(cluster.ports[0]);

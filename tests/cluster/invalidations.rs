@@ -14,7 +14,7 @@ use slotcast_wire::position::Position;
 use slotcast_wire::slot::slot_of;
 
 use crate::migrations::{has_slots, migrate};
-use crate::nodes::{Cluster, LIMIT, NODES, ask, info_figure};
+use crate::nodes::{Cluster, LIMIT, NODES, ask, reported_figure};
 use crate::standalone::leader;
 use crate::writer::MOVED;
 
@@ -201,7 +201,7 @@ fn stamps_say_as_of_when_a_reply_is_true() {
     };
     let ((written, remaining), _) = stamped("SET k v PX 50000");
     assert!((1..=50_000).contains(&remaining));
-    let hits = || info_figure(port, "stats", "keyspace_hits");
+    let hits = || reported_figure(port, "stats", "keyspace_hits");
     let before = hits();
     let ((read, _), value) = stamped("GET k");
     assert_eq!(hits(), before + 1, "a stamp counts for nothing");

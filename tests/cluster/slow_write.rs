@@ -3,7 +3,7 @@
 use slotcast_testkit::client::connect;
 use slotcast_wire::slot::slot_of;
 
-use crate::nodes::{Cluster, ask, info_figure};
+use crate::nodes::{Cluster, ask, reported_figure};
 use crate::parking_cases;
 
 #[test]
@@ -34,7 +34,7 @@ fn a_node_accepts_expires_and_reports_while_a_write_holds_a_slot() {
         connect(port).ask(&format!("CLUSTER SLOT-STATS SLOTSRANGE {slot} {slot}")).contains("(integer) 4")
     );
     assert!(connect(port).ask("MEMORY STATS").contains("dataset.bytes"));
-    assert!(info_figure(port, "stats", "eventloop_stalls") > 0);
+    assert!(reported_figure(port, "stats", "eventloop_stalls") > 0);
     assert!(!readers.iter().any(parking_cases::has_reply));
     assert!(parking_cases::threads(cluster.pid(0)) < readers.len());
     assert!(is_under_way());

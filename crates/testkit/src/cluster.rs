@@ -341,7 +341,7 @@ pub fn ask(port: u16, words: &[&str]) -> std::io::Result<String> {
 
 /// A number in a section of a node's INFO.
 #[track_caller]
-pub fn info_figure(port: u16, section: &str, name: &str) -> usize {
+pub fn reported_figure(port: u16, section: &str, name: &str) -> usize {
     let info = ask(port, &["INFO", section]).unwrap();
     info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')?.parse().ok()).expect(name)
 }

@@ -10,7 +10,7 @@ use slotcast_near_cache::cache::{NearCache, Source};
 use slotcast_near_cache::options::Options;
 
 use crate::near_cache::play;
-use crate::nodes::{Cluster, LIMIT, info_figure};
+use crate::nodes::{Cluster, LIMIT, reported_figure};
 
 pub fn options(cluster: &Cluster) -> Options {
     let seeds = cluster.ports.iter().map(|port| format!("127.0.0.1:{port}"));
@@ -34,7 +34,7 @@ pub async fn in_step(cache: &NearCache) {
 
 /// Keys that the nodes have been asked for and had.
 fn found(cluster: &Cluster) -> u64 {
-    let hits = |port: &u16| info_figure(*port, "stats", "keyspace_hits") as u64;
+    let hits = |port: &u16| reported_figure(*port, "stats", "keyspace_hits") as u64;
     cluster.ports.iter().map(hits).sum()
 }
 

@@ -4,7 +4,7 @@ use std::io::Read;
 
 use slotcast_testkit::client::connect;
 
-use crate::nodes::{Cluster, NODES, ask, info_figure};
+use crate::nodes::{Cluster, NODES, ask, reported_figure};
 use crate::standalone::{Plain, leader, start};
 
 const FLAGS: [&str; 6] =
@@ -20,7 +20,7 @@ fn filling(name: &str, flags: &[&str]) -> (Cluster, usize) {
 }
 
 fn early_fills(port: u16) -> usize {
-    info_figure(port, "stats", "early_fills")
+    reported_figure(port, "stats", "early_fills")
 }
 
 fn signal_followers(cluster: &Cluster, leader: usize, signal: &str) {

@@ -1,12 +1,12 @@
 //! Scripts and transactions that only read, at the leader, a follower and a node without a replica.
 
 use super::{RELAY, with_a_relay};
-use crate::nodes::{Cluster, ask, info_figure};
+use crate::nodes::{Cluster, ask, reported_figure};
 use crate::standalone::{Plain, leader};
 
 /// The index of the shard's last entry.
 fn logged(cluster: &Cluster) -> usize {
-    info_figure(cluster.ports[leader(cluster, "a")], "replication", "master_repl_offset")
+    reported_figure(cluster.ports[leader(cluster, "a")], "replication", "master_repl_offset")
 }
 
 #[test]
@@ -68,7 +68,7 @@ fn no_follower_walks_for_a_transaction(cluster: &Cluster) {
     let allocated = || {
         // It has applied all that was logged before.
         Plain::at(cluster, follower).ask("GET a");
-        info_figure(cluster.ports[follower], "memory", "allocator_allocated") >> 20
+        reported_figure(cluster.ports[follower], "memory", "allocator_allocated") >> 20
     };
     let before = allocated();
     assert!(client.ask("MULTI; KEYS *; EXEC").len() > NAMES_MB << 20);
