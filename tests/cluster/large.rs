@@ -83,7 +83,9 @@ fn longest_wait(port: u16, work: impl FnOnce() + Send) -> Duration {
 fn several_of_the_longest_values_at_once_cause_no_election_and_others_go_on() {
     let cluster = Cluster::start("large", &[]);
     let (port, before) = (leader(&cluster, "{tag}"), elections(&cluster));
-    let value: Vec<u8> = (0..LONGEST).map(|n| (n / 251) as u8).collect();
+    let period: Vec<u8> = (0..=u8::MAX).flat_map(|byte| [byte; 251]).collect();
+    let mut value = period.repeat(LONGEST.div_ceil(period.len()));
+    value.truncate(LONGEST);
     let waited = longest_wait(port, || {
         thread::scope(|scope| {
             for key in ["{tag}1", "{tag}2", "{tag}3"] {

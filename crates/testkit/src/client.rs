@@ -1,6 +1,6 @@
 //! The RESP client of tests, over a blocking stream or one of tokio's. Methods without a `Result` panic where a test cannot go on.
 
-use std::io::{self, Read, Write};
+use std::io::{self, BufRead, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
@@ -12,6 +12,8 @@ use tokio::io::AsyncReadExt;
 pub const LIMIT: Duration = Duration::from_secs(30);
 /// Bytes that are read at once.
 const CHUNK: usize = 64 << 10;
+/// The least room for a read under tokio. It is small because each frame that is taken moves the rest of the buffer.
+const ASYNC_CHUNK: usize = 4 << 10;
 
 /// Connects to a server on this machine.
 pub fn connect(port: u16) -> Client {
@@ -68,6 +70,8 @@ impl Client<tokio::net::TcpStream> {
             if let Some(frame) = self.decode()? {
                 return Ok(frame);
             }
+            // Left to itself, `read_buf` makes room for 64 bytes.
+            self.unread.reserve(ASYNC_CHUNK);
             if self.stream.read_buf(&mut self.unread).await? == 0 {
                 return Err(closed());
             }
@@ -92,9 +96,12 @@ impl<S: Read> Client<S> {
 
     /// The next line as it was sent, without its end; empty once the node has closed the connection.
     pub fn line(&mut self) -> io::Result<String> {
+        let mut searched = 0;
         let length = loop {
-            if let Some(end) = self.unread.iter().position(|byte| *byte == b'\n') {
-                break end + 1;
+            // `skip_until` is memchr. A line may have many megabytes, so no byte is searched twice.
+            searched += (&self.unread[searched..]).skip_until(b'\n')?;
+            if self.unread[..searched].ends_with(b"\n") {
+                break searched;
             }
             match self.fill() {
                 Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => break self.unread.len(),

@@ -153,8 +153,7 @@ impl Network {
 
     /// Everything arrives everywhere.
     pub async fn heal(&self) -> Result<(), String> {
-        self.drops.borrow_mut().clear();
-        for node in 0..self.nodes {
+        for node in self.drops.take().into_keys() {
             self.apply(node).await?;
         }
         Ok(())
