@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use crate::disks::SmallDisk;
 use crate::nodes::{Cluster, NODES, ask};
-use crate::standalone::OFFSET;
+use crate::standalone::{OFFSET, planned};
 
 const REFUSAL: &str = "-OOM command not allowed when the disk is nearly full";
 /// Bytes of a value; ten make a megabyte.
@@ -18,7 +18,7 @@ struct Volumes {
 
 impl Volumes {
     fn start(megabytes: [usize; NODES], flags: &str) -> Volumes {
-        let mut cluster = Cluster::planned(NODES, "volumes", &Vec::from_iter(flags.split(' ')));
+        let mut cluster = planned(NODES, "volumes", &Vec::from_iter(flags.split(' ')));
         let mut disks = Vec::new();
         for (n, megabytes) in megabytes.into_iter().enumerate() {
             let dir = cluster.dir.join(n.to_string());
@@ -26,18 +26,10 @@ impl Volumes {
             disks.push(SmallDisk::new(&dir, megabytes));
             cluster.through.insert(n, disks[n].enter());
         }
-        let mut volumes = Volumes { cluster, disks };
-        volumes.run();
-        volumes.cluster.serves();
-        volumes.cluster.is_led_at_home();
-        volumes.cluster.write(0..10);
-        volumes
-    }
-
-    fn run(&mut self) {
-        for n in 0..NODES {
-            self.cluster.run_with(n, &["--standalone-port", &(self.cluster.ports[n] + OFFSET).to_string()]);
-        }
+        let cluster = cluster.serving();
+        cluster.is_led_at_home();
+        cluster.write(0..10);
+        Volumes { cluster, disks }
     }
 
     fn kill(&mut self) {
@@ -112,7 +104,7 @@ fn outgrows(megabytes: [usize; NODES], flags: &str) {
     assert_eq!(script("return redis.call('DEL', KEYS[1])"), ":1");
     volumes.reads_and_removes(1);
     volumes.kill();
-    volumes.run();
+    volumes.cluster.run_all();
     volumes.reads_and_removes(2);
     volumes.recovers_by_flushall();
 }
@@ -162,7 +154,7 @@ fn on_volumes_that_other_files_fill_nodes_read_remove_and_start() {
         volumes.reads_and_removes(round);
         volumes.kill();
         volumes.disks.iter().for_each(SmallDisk::fill);
-        volumes.run();
+        volumes.cluster.run_all();
     }
     volumes.reads_and_removes(2);
     volumes.disks.iter().for_each(SmallDisk::make_room);
@@ -179,7 +171,7 @@ fn nodes_start_on_full_volumes_without_a_reserve() {
         disk.remove_reserve();
         disk.fill();
     }
-    volumes.run();
+    volumes.cluster.run_all();
     volumes.reads_and_removes(0);
     volumes.recovers_by_flushall();
 }

@@ -2,13 +2,14 @@
 
 use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use slotcast_testkit::ports::ports;
+use slotcast_testkit::server::Server;
 
 use crate::nodes::{Cluster, Connection, LIMIT, NODES, ask};
-use crate::standalone::OFFSET;
+use crate::standalone::{OFFSET, start};
 
 #[test]
 fn waitaof_counts_the_disks_that_have_the_last_write() {
@@ -73,7 +74,7 @@ fn a_disk_error_on_all_nodes_takes_no_copy_away() {
 /// A small disk of a node's own, with what was in its directory. It is in memory and in a namespace of its own, so that no
 /// special rights are needed; it lasts as long as the process that holds it.
 pub struct SmallDisk {
-    holder: Child,
+    holder: Server,
     filler: PathBuf,
 }
 
@@ -91,7 +92,7 @@ impl SmallDisk {
         assert_eq!(said, "there\n", "namespaces of users are needed for this test");
         let root = PathBuf::from(format!("/proc/{}/root", holder.id()));
         let filler = root.join(dir.strip_prefix("/").unwrap()).join("filler");
-        SmallDisk { holder, filler }
+        SmallDisk { holder: holder.into(), filler }
     }
 
     /// What a command begins with to be run where the disk is.
@@ -122,13 +123,6 @@ pub fn remove_reserve(wal: &Path) {
         if file.file_name().to_string_lossy().starts_with("reserve-") {
             std::fs::remove_file(file.path()).unwrap();
         }
-    }
-}
-
-impl Drop for SmallDisk {
-    fn drop(&mut self) {
-        let _ = self.holder.kill();
-        let _ = self.holder.wait();
     }
 }
 
@@ -173,8 +167,7 @@ fn a_client_that_has_shut_its_sending_half_is_told_the_disks_that_have_its_write
 
 #[test]
 fn an_unblocked_client_is_told_the_disks_that_have_its_write() {
-    let flags = |port: u16| vec!["--standalone-port".into(), (port + OFFSET).to_string()];
-    let cluster = Cluster::start_each("waitaof-unblocked", &["--cluster-shards", "1"], flags);
+    let cluster = start("waitaof-unblocked", &["--cluster-shards", "1"]);
     cluster.is_led_at_home();
     for port in [cluster.ports[0], cluster.ports[1] + OFFSET] {
         let [mut client, mut other] = [port; 2].map(slotcast_testkit::client::connect);

@@ -1,6 +1,8 @@
 //! JSON documents and Bloom filters as types like the others: the same at a single node and at every port of a cluster.
 
-use crate::full_cache_client::{MB, at_last, figure};
+use slotcast_testkit::client::figure;
+
+use crate::full_cache_client::{MB, at_last};
 use crate::import_cases::Importer as Client;
 
 /// The limit under which the cases about memory run.

@@ -26,9 +26,7 @@ fn mixed(policy: &str) -> (Cluster, Cache) {
             .through
             .insert(n, ["sh", "-c", r#"shift; exec "$0" "$@""#, &earlier].map(String::from).into());
     }
-    for n in 0..NODES {
-        cluster.run(n);
-    }
+    cluster.run_all();
     cluster.serves();
     cluster.is_led_at_home();
     let cache = Cache::at(&cluster.ports);

@@ -3,24 +3,23 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use slotcast_testkit::client::figure;
 use slotcast_testkit::poll;
 use slotcast_wire::frame::Frame;
 
 use crate::full_cache_cases as cases;
-use crate::full_cache_client::{Cache, FOR_AN_HOUR, MB, VALUE, at_last, figure, is_ok, named};
+use crate::full_cache_client::{Cache, FOR_AN_HOUR, MB, VALUE, at_last, is_ok, named};
 use crate::nodes::{Cluster, LIMIT, NODES};
 
 pub const ONE_SHARD: [&str; 2] = ["--cluster-shards", "1"];
 
 /// A hash tag whose keys a node leads.
 pub fn tag_led_by(cache: &mut Cache, port: u16) -> String {
-    let mut found = None;
-    at_last(|| {
+    poll::within(LIMIT, || {
         let mut tags = (0..50).map(|n| format!("{{tag{n}}}"));
-        found = tags.find(|tag| cache.ask(port, &["EXISTS", tag]) == Frame::Integer(0));
-        found.as_ref().map(drop).ok_or(format!("the node at {port} leads nothing"))
-    });
-    found.unwrap()
+        let found = tags.find(|tag| cache.ask(port, &["EXISTS", tag]) == Frame::Integer(0));
+        found.ok_or(format!("the node at {port} leads nothing"))
+    })
 }
 
 /// The number of the node that leads the only shard.

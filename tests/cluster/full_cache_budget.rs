@@ -2,11 +2,13 @@
 
 use std::time::Duration;
 
+use slotcast_testkit::usage;
+
 use crate::full_cache::{ONE_SHARD, leader, tag_led_by};
 use crate::full_cache_cases::limit;
 use crate::full_cache_client::{Cache, MB, VALUE, at_last, named};
 use crate::nodes::{Cluster, Connection, NODES, ask};
-use crate::standalone::OFFSET;
+use crate::standalone::{OFFSET, start};
 
 /// The length of values where many bytes are wanted.
 const LARGE: usize = 16_000;
@@ -125,8 +127,7 @@ fn nodes_without_a_limit_evict_for_one_that_has_one() {
 #[test]
 fn a_leader_evicts_for_its_followers_from_every_database() {
     let flags = [ONE_SHARD, ["--maxmemory", "8mb"], ["--maxmemory-policy", "allkeys-lru"]];
-    let standalone = |port: u16| vec!["--standalone-port".into(), (port + OFFSET).to_string()];
-    let cluster = Cluster::start_each("full-databases", flags.as_flattened(), standalone);
+    let cluster = start("full-databases", flags.as_flattened());
     let mut cache = Cache::at(&cluster.ports);
     let leader = cluster.ports[leader(&mut cache)];
     assert_eq!(ask(leader, &["CONFIG", "SET", "maxmemory", "64mb"]).unwrap(), "+OK");
@@ -179,13 +180,6 @@ fn a_write_right_after_the_limit_is_lifted_on_all_nodes_is_taken() {
     });
 }
 
-/// Bytes of a process that are in memory and no file's.
-fn anonymous(pid: usize) -> usize {
-    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
-    let line = status.lines().find_map(|line| line.strip_prefix("RssAnon:")).unwrap();
-    line.split_whitespace().next().unwrap().parse::<usize>().unwrap() << 10
-}
-
 #[test]
 fn keys_that_are_written_over_and_over_leave_a_node_near_maxmemory() {
     const LIMIT: usize = 64 * MB;
@@ -196,7 +190,8 @@ fn keys_that_are_written_over_and_over_leave_a_node_near_maxmemory() {
     (0..8).for_each(|_| cache.write(&keys, LARGE, &[]));
     let pids = cache.figures("process_id");
     at_last(|| {
-        let resident: Vec<usize> = pids.iter().map(|pid| anonymous(*pid)).collect();
+        let resident: Vec<usize> =
+            pids.iter().map(|pid| usage::memory(*pid as u32, "RssAnon").unwrap()).collect();
         let is_near = resident.iter().all(|bytes| *bytes <= 2 * LIMIT);
         is_near.then_some(()).ok_or(format!("the nodes hold {resident:?} bytes"))
     });

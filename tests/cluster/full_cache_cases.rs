@@ -2,10 +2,11 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use slotcast_testkit::client::figure;
 use slotcast_testkit::poll::within;
 use slotcast_wire::frame::Frame;
 
-use crate::full_cache_client::{Cache, FOR_AN_HOUR, MB, VALUE, at_last, figure, is_ok, named};
+use crate::full_cache_client::{Cache, FOR_AN_HOUR, MB, VALUE, at_last, is_ok, named};
 
 /// Gives all nodes the same limit and policy.
 pub fn limit(cache: &mut Cache, bytes: usize, policy: &str) {

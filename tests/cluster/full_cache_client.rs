@@ -7,7 +7,7 @@ use std::io::{self, Write};
 use std::ops::Range;
 use std::time::Duration;
 
-use slotcast_testkit::client::Client;
+use slotcast_testkit::client::{Client, figure};
 use slotcast_testkit::poll::within;
 use slotcast_testkit::proxy::loopback;
 use slotcast_wire::args;
@@ -41,13 +41,6 @@ pub fn named(prefix: &str, numbers: Range<usize>) -> Vec<String> {
 
 pub fn is_ok(reply: &Frame) -> bool {
     matches!(reply, Frame::Simple(text) if text == "OK")
-}
-
-/// The number that a text of INFO has under a name.
-#[track_caller]
-pub fn figure(text: &str, name: &str) -> usize {
-    let value = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')?.parse().ok());
-    value.unwrap_or_else(|| panic!("INFO has no {name}"))
 }
 
 pub struct Cache {

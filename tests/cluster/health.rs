@@ -2,7 +2,6 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Instant;
 
 use slotcast_testkit::poll;
 use slotcast_testkit::ports::ports;
@@ -162,18 +161,15 @@ fn copies_are_shown_to_those_who_ask_for_replicas() {
             .unwrap_or_else(|| panic!("{name} in {text}"));
         line.trim().to_owned()
     };
-    let begun = Instant::now();
-    loop {
+    poll::within(LIMIT, || {
         let text = ask(asked, &["INFO", "replication"]).unwrap();
         assert_eq!(figure(&text, "connected_slaves:"), "2");
         let offset = figure(&text, "master_repl_offset:");
         let lines = ["slave0:", "slave1:"].map(|name| figure(&text, name));
         let expected = |port| format!("ip=127.0.0.1,port={port},state=online,offset={offset},lag=0");
-        if [other, third].iter().all(|port| lines.contains(&expected(port))) && offset != "0" {
-            break;
-        }
-        assert!(begun.elapsed() < LIMIT, "{text}");
-    }
+        let have_caught_up = [other, third].iter().all(|port| lines.contains(&expected(port)));
+        (have_caught_up && offset != "0").then_some(()).ok_or(text)
+    });
     let nodes = ask(asked, &["CLUSTER", "NODES"]).unwrap();
     assert!(!nodes.contains("slave"), "one address, one role: {nodes}");
     let mut connection = Connection::open(asked);

@@ -147,14 +147,9 @@ fn heartbeats_of_a_copy_that_is_cut_off_grow_old() {
             return positions.iter().map(|(_, age)| *age).max().expect("a shard");
         }
     };
-    let begun = Instant::now();
-    while age(&mut stream) > 500 {
-        assert!(begun.elapsed() < LIMIT, "heartbeats of a healthy cluster are young");
-    }
+    poll::spin(LIMIT, "heartbeats of a healthy cluster are young", || age(&mut stream) <= 500);
     (0..NODES).filter(|n| *n != last).for_each(|n| cluster.kill(n));
-    while age(&mut stream) < 1_500 {
-        assert!(begun.elapsed() < LIMIT, "nobody stands behind it any more");
-    }
+    poll::spin(LIMIT, "nobody stands behind it any more", || age(&mut stream) >= 1_500);
 }
 
 #[test]

@@ -130,9 +130,7 @@ fn long_messages_reach_other_nodes_without_an_election() {
     // As long as a subscriber may have waiting (client-output-buffer-limit).
     let message = vec![b'm'; 31 << 20];
     let elsewhere = cluster.ports.iter().find(|other| **other != port).unwrap();
-    let mut subscriber = Connection::open(*elsewhere);
-    assert_eq!(subscriber.ask("SUBSCRIBE news"), "*3");
-    (0..5).for_each(|_| drop(subscriber.line()));
+    let mut subscriber = Connection::subscribed(*elsewhere, "SUBSCRIBE news");
     let waited = longest_wait(port, || {
         for _ in 0..3 {
             assert_eq!(send(port, &[b"PUBLISH", b"news", &message]), ":0");

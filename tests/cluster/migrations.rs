@@ -1,7 +1,7 @@
 //! CLUSTER MIGRATESLOTS: slots go to another node while clients write, and whatever dies.
 
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use slotcast_testkit::poll;
 
@@ -17,17 +17,12 @@ pub fn id(port: u16) -> String {
 
 /// Waits until a node has all the slots.
 pub fn has_slots(cluster: &Cluster, n: usize) {
-    let (begun, port) = (Instant::now(), cluster.ports[n]);
+    let port = cluster.ports[n];
     // It may have others behind them.
     let is_there = |line: &str| line.contains(&format!(":{port}@")) && line.contains(" 0-");
-    let all_know = || {
-        let known = cluster.ports.iter().map(|port| ask(*port, &["CLUSTER", "NODES"]).unwrap_or_default());
-        known.into_iter().all(|nodes| nodes.lines().any(is_there))
-    };
-    while !all_know() {
-        assert!(begun.elapsed() < LIMIT, "{}", ask(cluster.ports[2], &["CLUSTER", "NODES"]).unwrap());
-        std::thread::sleep(Duration::from_millis(10));
-    }
+    let view = |port: &u16| ask(*port, &["CLUSTER", "NODES"]).unwrap_or_default();
+    let views = || Vec::from_iter(cluster.ports.iter().map(view));
+    poll::value(LIMIT, views, |views| views.iter().all(|nodes| nodes.lines().any(is_there)));
 }
 
 /// Asks for the slots to go from a node to another.

@@ -177,10 +177,8 @@ pub fn pages_change_before_a_backup_is_read(
     write_pages(leader, 'a');
     let download = Download::begin(reader);
     write_pages(leader, 'b');
-    let report = connect(leader).ask("INFO memory");
-    let held =
-        report.split("mem_snapshot_buffers:").nth(1).unwrap().split(|c: char| !c.is_ascii_digit()).next();
-    assert!(held.unwrap().parse::<usize>().unwrap() < 40 << 20, "{report}");
+    let held = connect(leader).figure("memory", "mem_snapshot_buffers");
+    assert!(held < 40 << 20, "{held} bytes are held");
     meanwhile();
     download.finish()
 }

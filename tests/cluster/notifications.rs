@@ -19,9 +19,7 @@ impl Ears {
     fn at(ports: &[u16]) -> Ears {
         let (sender, heard) = channel();
         for port in ports {
-            let mut connection = Connection::open(*port);
-            assert_eq!(connection.ask("SUBSCRIBE __keyevent@0__:set"), "*3");
-            (0..5).for_each(|_| drop(connection.line()));
+            let connection = Connection::subscribed(*port, "SUBSCRIBE __keyevent@0__:set");
             let sender = sender.clone();
             std::thread::spawn(move || listen(connection, &sender));
         }

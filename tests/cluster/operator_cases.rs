@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use slotcast_testkit::client::{Client, LIMIT, connect};
 use slotcast_testkit::poll;
-use slotcast_wire::args::OwnedArgs;
 use slotcast_wire::frame::Frame;
 
 /// Runs all cases, on a node that leads its keys.
@@ -42,12 +41,8 @@ pub fn run(port: u16, cases: &[fn(u16, &mut Client)]) {
 
 /// The reply to a request, unless it is an aggregate; or the whole of it, as redis-cli prints it.
 pub fn ask(client: &mut Client, words: &[&str]) -> String {
-    send(client, words);
+    client.request(words).unwrap();
     next(client)
-}
-
-fn send(client: &mut Client, words: &[&str]) {
-    client.send(words.iter().collect::<OwnedArgs>().encoded());
 }
 
 pub fn next(client: &mut Client) -> String {
@@ -152,7 +147,7 @@ fn transactions_are_counted_when_they_execute(_: u16, admin: &mut Client) {
 
 /// The requests in the slow log, the oldest first, but for those that look at the node.
 pub fn slow_log(admin: &mut Client) -> Vec<String> {
-    send(admin, &["SLOWLOG", "GET", "-1"]);
+    admin.request(&["SLOWLOG", "GET", "-1"]).unwrap();
     let words = |entry| elements(elements(entry).remove(3)).iter().map(plain).collect::<Vec<_>>().join(" ");
     let requests = elements(admin.next().expect("a reply")).into_iter().rev().map(words);
     requests.filter(|request| request != "INFO all").collect()
@@ -261,7 +256,7 @@ fn memory_figures_agree(_: u16, admin: &mut Client) {
     let names = ["number_of_cached_scripts", "number_of_functions", "migrate_cached_sockets"];
     assert_eq!(names.map(|name| field(admin, name)), ["1", "0", "0"]);
     until(admin, "lazyfree_pending_objects", "0");
-    send(admin, &["MEMORY", "STATS"]);
+    admin.request(&["MEMORY", "STATS"]).unwrap();
     let stats: Vec<String> = elements(admin.next().expect("a reply")).iter().map(plain).collect();
     let stat = |name: &str| {
         stats

@@ -3,9 +3,12 @@
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
+use slotcast_testkit::poll;
+
 use crate::full_cache_client::{Cache, MB, at_last, named};
+use crate::luck::reply;
 use crate::migrations::{has_slots, id, migrate};
-use crate::nodes::{Cluster, Connection, ask, is_arranged};
+use crate::nodes::{Cluster, Connection, LIMIT, ask, is_arranged};
 use crate::standalone::OFFSET;
 use crate::writer::Writer;
 
@@ -15,18 +18,12 @@ const QUICK_TAKEOVER: [&str; 2] = ["--cluster-replace-after", "1"];
 
 /// The reply's strings and numbers, with spaces between them.
 fn said(port: u16, request: &str) -> String {
-    let mut client = Connection::open(port);
-    client.send(&format!("{request}\r\nPING\r\n"));
-    let lines = std::iter::from_fn(|| Some(client.line()).filter(|line| line != "+PONG" && !line.is_empty()));
-    lines.filter(|line| !line.starts_with(['*', '$'])).collect::<Vec<_>>().join(" ")
+    reply(&mut Connection::open(port), request).replace('\n', " ")
 }
 
 #[track_caller]
 fn until(port: u16, request: &str, holds: impl Fn(&str) -> bool) {
-    at_last(|| {
-        let reply = said(port, request);
-        if holds(&reply) { Ok(()) } else { Err(reply) }
-    });
+    poll::value(LIMIT, || said(port, request), |reply| holds(reply));
 }
 
 #[track_caller]

@@ -50,13 +50,6 @@ fn message(connection: &mut Connection) -> String {
     connection.array().join(" ")
 }
 
-fn subscriber(port: u16, request: &str) -> Connection {
-    let mut connection = Connection::open(port);
-    connection.send(&format!("{request}\r\n"));
-    assert!(message(&mut connection).contains("subscribe"));
-    connection
-}
-
 fn status(port: u16, path: &str) -> String {
     exchange(port, &format!("GET {path} HTTP/1.1\r\nHost: node\r\n\r\n"))["HTTP/1.1 ".len()..][..3].to_owned()
 }
@@ -135,12 +128,13 @@ fn it_does_not_matter_which_node_a_connection_reaches() {
 
     let has_probe = |port: &&u16| said(**port, "READONLY\r\nEXISTS probe") == "+OK :1";
     cluster.eventually("no event is on its way", || cluster.ports.iter().filter(has_probe).count() == 2);
-    let each =
-        |ports: &[u16], request| ports.iter().map(|port| subscriber(*port, request)).collect::<Vec<_>>();
+    let each = |ports: &[u16], request| {
+        ports.iter().map(|port| Connection::subscribed(*port, request)).collect::<Vec<_>>()
+    };
     let (mut sharded, mut plain) =
         (each(&standalone, "SSUBSCRIBE news"), each(&standalone, "PSUBSCRIBE __key*"));
     let _channels = [(0, "a"), (1, "a"), (2, "b")]
-        .map(|(n, name)| subscriber(standalone[n], &format!("SUBSCRIBE {name}")));
+        .map(|(n, name)| Connection::subscribed(standalone[n], &format!("SUBSCRIBE {name}")));
     let asked = "PUBSUB CHANNELS\r\nPUBSUB CHANNELS b*\r\nPUBSUB NUMSUB a c a\r\nPUBSUB NUMPAT\r\nPUBSUB SHARDNUMSUB news";
     assert_eq!(said(standalone[0], asked), "*2 a b *1 b *6 a :2 c :0 a :2 :1 *2 news :3");
     assert_eq!(said(cluster.ports[0], "PUBSUB NUMSUB a"), "*2 a :1");
@@ -233,7 +227,7 @@ fn an_open_sentinel_port_gives_no_way_around_the_nodes_rights() {
     let id = application.ask("CLIENT ID");
     assert!(!said(sentinel[0], "CLIENT LIST").contains("application"));
     assert_eq!(said(sentinel[0], &format!("CLIENT KILL ID {}", &id[1..])), ":0");
-    let _listening = subscriber(sentinel[0], "SUBSCRIBE news");
+    let _listening = Connection::subscribed(sentinel[0], "SUBSCRIBE news");
     assert_eq!(application.ask("PUBLISH news hello"), ":0");
     assert_eq!(said(sentinel[0], "CLIENT KILL TYPE pubsub"), ":1");
     assert!(said(sentinel[0], &format!("COMMAND DOCS{}", " client".repeat(31))).starts_with("-ERR Too many"));

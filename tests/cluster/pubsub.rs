@@ -1,27 +1,19 @@
 //! Pub/Sub over the nodes of a cluster.
 
-use std::time::Instant;
-
 use slotcast_testkit::client::connect;
+use slotcast_testkit::poll;
 use slotcast_wire::args::OwnedArgs;
 
-use crate::nodes::{Cluster, Connection, LIMIT, NODES, ask, is_arranged};
-
-fn subscriber(port: u16, command: &str) -> Connection {
-    let mut connection = Connection::open(port);
-    let head = connection.ask(command);
-    assert_eq!(head, "*3", "{command}");
-    (0..5).for_each(|_| drop(connection.line()));
-    connection
-}
+use crate::nodes::{Cluster, Connection, LIMIT, NODES, ask};
 
 #[test]
 fn a_message_reaches_the_subscribers_of_every_node_also_without_one_of_them() {
     let mut cluster = Cluster::start("pubsub", &["--durability", "memory"]);
     cluster.write(0..1);
     let ports = cluster.ports.clone();
-    let mut open: Vec<_> = ports.iter().map(|port| subscriber(*port, "SUBSCRIBE news")).collect();
-    let mut sharded: Vec<_> = ports.iter().map(|port| subscriber(*port, "SSUBSCRIBE news")).collect();
+    let mut open: Vec<_> = ports.iter().map(|port| Connection::subscribed(*port, "SUBSCRIBE news")).collect();
+    let mut sharded: Vec<_> =
+        ports.iter().map(|port| Connection::subscribed(*port, "SSUBSCRIBE news")).collect();
     for (n, port) in ports.iter().enumerate() {
         let text = n.to_string();
         assert_eq!(ask(*port, &["PUBLISH", "news", &text]).unwrap(), ":1", "the receivers of this node");
@@ -49,20 +41,14 @@ fn a_message_reaches_the_subscribers_of_every_node_also_without_one_of_them() {
     assert_eq!(ask(ports[1], &["SPUBLISH", "news", "without"]).unwrap(), ":1");
     (0..2).for_each(|n| assert_eq!(sharded[n].array(), ["smessage", "news", "without"]));
     cluster.run(2);
-    let begun = Instant::now();
-    let mut late = loop {
-        if ask(ports[2], &["PING"]).is_ok() {
-            break subscriber(ports[2], "SUBSCRIBE back");
-        }
-        assert!(begun.elapsed() < LIMIT, "the node is not back");
-    };
+    poll::spin(LIMIT, "the node is back", || ask(ports[2], &["PING"]).is_ok());
+    let mut late = Connection::subscribed(ports[2], "SUBSCRIBE back");
     // It is reached again once the others have connected to it.
     let reached = std::thread::spawn(move || late.array());
-    while !reached.is_finished() {
+    cluster.eventually("a node that is back gets messages", || {
         ask(ports[0], &["PUBLISH", "back", "again"]).unwrap();
-        assert!(begun.elapsed() < LIMIT, "a node that is back gets no messages");
-        std::thread::sleep(std::time::Duration::from_millis(20));
-    }
+        reached.is_finished()
+    });
     assert_eq!(reached.join().unwrap(), ["message", "back", "again"]);
 }
 
@@ -89,7 +75,7 @@ fn shard_channels_belong_to_the_nodes_with_a_copy() {
 #[test]
 fn a_node_that_stops_first_passes_on_the_messages_that_it_has_acknowledged() {
     let cluster = Cluster::of(4, "pubsub-stop", &["--durability", "memory", "--cluster-shards", "1"]);
-    cluster.eventually("all are members", || cluster.ports.iter().all(|port| is_arranged(*port)));
+    cluster.is_arranged_everywhere();
     let (mut publisher, mut listener) = (connect(cluster.ports[3]), connect(cluster.ports[1]));
     listener.ask("SUBSCRIBE news");
     // More than the sockets between the nodes hold. The receiver stands still only from the last byte to the end of the drain.
@@ -108,8 +94,8 @@ fn a_node_that_stops_first_passes_on_the_messages_that_it_has_acknowledged() {
 #[test]
 fn a_node_that_leaves_acknowledges_no_message_that_the_others_would_refuse() {
     let cluster = Cluster::of(4, "pubsub-leave", &["--durability", "memory", "--cluster-shards", "1"]);
-    cluster.eventually("all are members", || cluster.ports.iter().all(|port| is_arranged(*port)));
-    let mut listener = subscriber(cluster.ports[0], "SUBSCRIBE news");
+    cluster.is_arranged_everywhere();
+    let mut listener = Connection::subscribed(cluster.ports[0], "SUBSCRIBE news");
     let (mut publisher, id) =
         (Connection::open(cluster.ports[3]), ask(cluster.ports[3], &["CLUSTER", "MYID"]).unwrap());
     assert_eq!(publisher.ask("PUBLISH news first"), ":0");

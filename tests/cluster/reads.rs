@@ -3,6 +3,8 @@
 use std::collections::HashSet;
 use std::time::{Duration, Instant};
 
+use slotcast_testkit::poll;
+
 use crate::nodes::{Cluster, Connection, LIMIT, ask};
 
 #[test]
@@ -17,10 +19,7 @@ fn a_copy_is_read_while_it_is_new_enough_and_redirects_when_it_is_not() {
     assert_eq!(reader.ask("READONLY"), "+OK");
     let begun = Instant::now();
     // Its leader's next heartbeat tells it how new it is.
-    while reader.ask("GET key:0") != "$7" {
-        assert!(begun.elapsed() < LIMIT, "a copy that is up to date is not read");
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    poll::until(LIMIT, "a copy that is up to date is read", || reader.ask("GET key:0") == "$7");
     reader.line();
     assert_eq!(reader.ask("CLIENT READS LINEARIZABLE"), "+OK");
     assert!(reader.ask("GET key:0").starts_with("-MOVED"), "a copy is not linearizable");
@@ -42,13 +41,9 @@ fn a_copy_that_was_stopped_serves_nothing_older_than_it_may_be() {
     let leader = cluster.ports.iter().position(leads).unwrap();
     let follower = (leader + 1) % cluster.ports.len();
     let mut readers: Vec<Connection> = (0..8).map(|_| Connection::open(cluster.ports[follower])).collect();
-    let begun = Instant::now();
     for reader in &mut readers {
         assert_eq!(reader.ask("READONLY"), "+OK");
-        while reader.ask("GET key:0") != "$7" {
-            assert!(begun.elapsed() < LIMIT, "a copy that is up to date is not read");
-            std::thread::sleep(Duration::from_millis(20));
-        }
+        poll::until(LIMIT, "a copy that is up to date is read", || reader.ask("GET key:0") == "$7");
         reader.line();
     }
     // What its leader says meanwhile waits in its socket, as do these reads.

@@ -31,9 +31,7 @@ fn lines(port: u16, request: &str) -> Vec<String> {
     if ask(port, &["PING"]).is_err() {
         return Vec::new();
     }
-    let mut client = Connection::open(port);
-    client.send(&format!("{request}\r\nPING\r\n"));
-    std::iter::from_fn(|| Some(client.line()).filter(|line| line != "+PONG")).collect()
+    Connection::open(port).lines(request)
 }
 
 /// A cluster with keys, followed by nodes 3 and 4.

@@ -3,9 +3,12 @@
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
-use crate::full_cache_client::{MB, figure};
+use slotcast_testkit::client::figure;
+use slotcast_testkit::usage;
+
+use crate::full_cache_client::MB;
 use crate::nodes::{Cluster, Connection, LIMIT, ask};
-use crate::standalone::OFFSET;
+use crate::standalone::{OFFSET, start};
 
 /// Bytes of a value: with its key it fills a size class of the allocator.
 const VALUE: usize = 130_000;
@@ -16,9 +19,7 @@ const AWAY: usize = 2;
 /// About 100 MB on each node, in so many databases. SETRANGE keeps the log short.
 fn filled(name: &str, flags: &[&str], databases: usize) -> Cluster {
     let flags = [flags, &["--maxmemory", "128mb", "--replica-max-staleness", "0"]].concat();
-    let cluster = Cluster::start_each(name, &flags, |port| {
-        vec!["--standalone-port".into(), (port + OFFSET).to_string()]
-    });
+    let cluster = start(name, &flags);
     let mut client = Connection::open(cluster.ports[0] + OFFSET);
     for database in 0..databases {
         assert_eq!(client.ask(&format!("SELECT {database}")), "+OK");
@@ -32,9 +33,7 @@ fn filled(name: &str, flags: &[&str], databases: usize) -> Cluster {
 }
 
 pub fn peak_rss(cluster: &Cluster, node: usize) -> usize {
-    let status = std::fs::read_to_string(format!("/proc/{}/status", cluster.pid(node))).unwrap();
-    let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).unwrap();
-    line.split_whitespace().next().unwrap().parse::<usize>().unwrap() << 10
+    usage::memory(cluster.pid(node), "VmHWM").unwrap()
 }
 
 /// Until the node has installed so many snapshots, reads a key there that has always existed. `full`: its peak RSS before.

@@ -25,9 +25,7 @@ fn start(name: &str) -> Cluster {
 
 /// CLUSTER SLOTS, a line of the reply's frames each.
 fn slots(port: u16) -> Vec<String> {
-    let mut client = Connection::open(port);
-    client.send("CLUSTER SLOTS\r\nPING\r\n");
-    std::iter::from_fn(|| Some(client.line()).filter(|line| line != "+PONG")).collect()
+    Connection::open(port).lines("CLUSTER SLOTS")
 }
 
 /// How often CLUSTER SLOTS names a port: behind a host, since a slot may have the same number.

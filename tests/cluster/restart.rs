@@ -70,9 +70,7 @@ fn a_save_leaves_a_file_of_every_copy_and_a_restart_begins_with_it() {
     }
     assert!(ask(cluster.ports[0], &["BGSAVE"]).unwrap().starts_with("+Background saving started"));
     let persistence = || ask(cluster.ports[0], &["INFO", "persistence"]).unwrap();
-    while persistence().contains("rdb_bgsave_in_progress:1") {
-        assert!(begun.elapsed() < LIMIT, "it does not end");
-    }
+    cluster.eventually("it ends", || !persistence().contains("rdb_bgsave_in_progress:1"));
     assert!(persistence().contains("rdb_last_bgsave_status:ok"));
     cluster.write(50..60);
     (0..NODES).for_each(|n| cluster.kill(n));

@@ -21,7 +21,7 @@ fn poison(cluster: &mut Cluster, nodes: impl Iterator<Item = usize>) {
 }
 
 /// The words of the last `CLUSTER SKIPENTRY` that a log suggests.
-fn advised(log: &str) -> Vec<&str> {
+pub fn advised(log: &str) -> Vec<&str> {
     log[log.rfind("CLUSTER SKIPENTRY").unwrap()..].split(',').next().unwrap().split(' ').collect()
 }
 

@@ -9,6 +9,7 @@ use slotcast_testkit::proxy::loopback;
 use slotcast_wire::frame::Frame;
 
 use crate::nodes::{Cluster, LIMIT, NODES, ask};
+use crate::standalone;
 
 /// A connection that tracks, and what it was told: keys, or everything (`None`).
 struct Tracking {
@@ -76,17 +77,11 @@ impl Tracking {
     }
 }
 
-/// The node that serves a key.
-fn leader_of(cluster: &Cluster, key: &str) -> usize {
-    let serves = |port: &u16| ask(*port, &["GET", key]).is_ok_and(|answer| !answer.starts_with('-'));
-    cluster.ports.iter().position(serves).expect("a leader")
-}
-
 #[test]
 fn a_copy_tells_those_who_have_read_it_and_a_node_that_is_cut_off_tells_them_that_all_may_have_changed() {
     let mut cluster = Cluster::start("tracking", &["--replica-max-staleness", "1000"]);
     cluster.write(0..1);
-    let leader = leader_of(&cluster, "key:0");
+    let leader = standalone::leader(&cluster, "key:0");
     let follower = (leader + 1) % NODES;
     let mut near_leader = Tracking::open(cluster.ports[leader], "");
     let mut near_follower = Tracking::open(cluster.ports[follower], "");
@@ -123,7 +118,7 @@ fn reads_between_writes_are_answered_before_the_invalidation_that_overtakes_them
     const REQUESTS: usize = 40;
     let cluster = Cluster::start("overtaken", &["--durability", "memory"]);
     assert_eq!(cluster.ask(&["SET", "{t}k", "0"]), "+OK");
-    let port = cluster.ports[leader_of(&cluster, "{t}k")];
+    let port = cluster.ports[standalone::leader(&cluster, "{t}k")];
     let mut cache = Tracking::open(port, "");
     for round in 0..ROUNDS {
         // The value that the cache holds, as the frames come.
@@ -162,7 +157,7 @@ fn reads_between_writes_are_answered_before_the_invalidation_that_overtakes_them
 fn who_waits_is_told_meanwhile_and_waits_no_longer_for_it() {
     let cluster = Cluster::start("meanwhile", &["--durability", "memory"]);
     assert_eq!(cluster.ask(&["SET", "{t}k", "0"]), "+OK");
-    let port = cluster.ports[leader_of(&cluster, "{t}k")];
+    let port = cluster.ports[standalone::leader(&cluster, "{t}k")];
     let change = || assert_eq!(ask(port, &["SET", "{t}k", "1"]).unwrap(), "+OK");
     // For more copies than there are; for changes far ahead.
     let wait = |ms: u64| (format!("WAIT 5 {ms}\r\n"), "(integer) 2");

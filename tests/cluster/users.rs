@@ -65,11 +65,10 @@ fn a_user_made_on_one_node_is_bounded_on_all_and_after_a_restart() {
     // Taken on another node: it holds for connections that are open.
     assert_eq!(ask(ports[1], &["ACL", "SETUSER", "bob", "-set", "(~c* +set)"]).unwrap(), "+OK");
     assert!(open[1].ask("SET a 1").starts_with("-NOPERM"), "at once where it was said");
-    let begun = Instant::now();
     for connection in &mut open {
-        while !connection.ask("SET a 1").starts_with("-NOPERM") {
-            assert!(begun.elapsed() < LIMIT, "it does not hold for an open connection");
-        }
+        poll::until(LIMIT, "it holds for an open connection", || {
+            connection.ask("SET a 1").starts_with("-NOPERM")
+        });
     }
     // The default user too, which every connection begins as.
     assert_eq!(ask(ports[2], &["ACL", "SETUSER", "default", "resetpass", ">secret"]).unwrap(), "+OK");

@@ -9,9 +9,9 @@ use slotcast_testkit::proxy::{ANY_PORT, Link, listen, loopback};
 use slotcast_wire::args::OwnedArgs;
 use slotcast_wire::frame::Frame;
 
-use crate::node::Node;
+use crate::node::{Node, succeeds};
 use crate::saving::folder;
-use crate::tools::{refused, succeeds};
+use crate::tools::refused;
 
 const LOW_LIMIT: &[&str] = &["--proto-max-bulk-len", "1mb"];
 const LATER: u64 = 4_102_444_800_000;

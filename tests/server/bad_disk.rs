@@ -5,8 +5,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+use nix::sys::signal::Signal;
 use slotcast_testkit::authority::Authority;
 use slotcast_testkit::bad_disk::BadDisk;
 use slotcast_testkit::client::Client;
@@ -15,6 +14,7 @@ use slotcast_wire::args::OwnedArgs;
 
 use crate::metrics::request;
 use crate::node::{Node, binary, until};
+use crate::parking_cases;
 use crate::saving::{folder, stop};
 
 /// Logs 6,000 lines of 1 kB, more than the log's queue holds.
@@ -54,12 +54,7 @@ impl Scene {
     }
 
     fn figure(&self, name: &str) -> usize {
-        let all = self.ask("INFO");
-        let (_, rest) = all.split_once(&format!("{name}:")).expect("the field");
-        rest.split(|c: char| !c.is_ascii_digit())
-            .next()
-            .and_then(|digits| digits.parse().ok())
-            .expect("a number")
+        self.node.connect().figure("default", name)
     }
 
     fn assert_serves(&self) {
@@ -70,14 +65,6 @@ impl Scene {
         for path in ["/live", "/metrics"] {
             assert_eq!(request(self.metrics_port, "GET", path, "").0, 200);
         }
-    }
-
-    fn threads(&self) -> usize {
-        fs::read_dir(format!("/proc/{}/task", self.node.child.id())).expect("its threads").count()
-    }
-
-    fn terminate(&self) {
-        kill(Pid::from_raw(self.node.child.id() as i32), Signal::SIGTERM).expect("a signal");
     }
 
     fn exit_code(&mut self) -> Option<i32> {
@@ -131,7 +118,7 @@ fn only_replies_that_show_an_unlogged_write_wait() {
 fn writers_do_not_pile_up_behind_a_hung_log() {
     let scene = Scene::start(&folder("hung-writers"), &["--appendonly", "yes", "--io-threads", "1"]);
     assert_eq!(scene.ask("SET a 1"), "OK");
-    let threads = scene.threads();
+    let threads = parking_cases::threads(scene.node.child.id());
     scene.disk.hang();
     let large = format!("SET a {}", "x".repeat(1 << 20));
     for _ in 0..100 {
@@ -140,7 +127,7 @@ fn writers_do_not_pile_up_behind_a_hung_log() {
     // One is inside the write, and one asks.
     until("clients that have gone are closed", || scene.figure("connected_clients") <= 2);
     assert!(scene.figure("mem_aof_buffer") < 70 << 20);
-    assert!(scene.threads() < threads + 10);
+    assert!(parking_cases::threads(scene.node.child.id()) < threads + 10);
     let mut held = scene.send("SET absent 1");
     assert!(is_unanswered(&held));
     scene.assert_serves();
@@ -164,7 +151,7 @@ fn a_stop_that_must_save_serves_until_the_disk_is_back() {
     assert_eq!([scene.ask("SET a 1"), scene.ask("BGSAVE")], ["OK", "Background saving started"]);
     assert_eq!(scene.ask("SHUTDOWN SAVE"), "closed");
     until("it is stopping", || request(scene.metrics_port, "GET", "/ready", "").0 == 503);
-    scene.terminate();
+    scene.node.child.signal(Signal::SIGTERM);
     // Longer than the interval of the node's looks at its files.
     std::thread::sleep(Duration::from_millis(1500));
     scene.assert_serves();
@@ -181,7 +168,7 @@ fn a_stop_that_need_not_save_gives_up_on_the_disk() {
         Scene::start(&dir, &["--appendonly", "yes", "--shutdown-on-sigterm", "save", "--pidfile", "pid"]);
     assert_eq!(scene.ask("SET a 1"), "OK");
     scene.disk.hang();
-    scene.terminate();
+    scene.node.child.signal(Signal::SIGTERM);
     until("it is stopping", || request(scene.metrics_port, "GET", "/ready", "").0 == 503);
     assert_eq!(scene.ask("SHUTDOWN NOSAVE"), "closed");
     assert_eq!(scene.exit_code(), Some(1));

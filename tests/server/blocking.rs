@@ -2,14 +2,13 @@
 
 use std::time::{Duration, Instant};
 
-use crate::figures::figure;
 use slotcast_testkit::client::{Client, LIMIT};
 use slotcast_testkit::poll;
 
 use crate::node::Node;
 
 /// A connection that has sent a request which waits, as its `n`th.
-fn waiting(node: &Node, other: &mut Client, n: u64, request: &str) -> Client {
+fn waiting(node: &Node, other: &mut Client, n: usize, request: &str) -> Client {
     let mut client = node.connect();
     client.send(format!("{request}\r\n").as_bytes());
     wait_for(other, n);
@@ -17,12 +16,8 @@ fn waiting(node: &Node, other: &mut Client, n: u64, request: &str) -> Client {
 }
 
 /// Until so many connections wait.
-fn wait_for(other: &mut Client, n: u64) {
-    poll::spin(LIMIT, &format!("{n} are blocked"), || figure(other, "clients", "blocked_clients") == n);
-}
-
-fn text(client: &mut Client) -> String {
-    client.next().map_or("closed".into(), |frame| frame.to_string())
+fn wait_for(other: &mut Client, n: usize) {
+    poll::spin(LIMIT, &format!("{n} are blocked"), || other.figure("clients", "blocked_clients") == n);
 }
 
 #[test]
@@ -38,7 +33,7 @@ fn who_waits_first_is_served_first() {
     other.ask("RPUSH queue e f");
     other.ask("EXEC");
     for (client, element) in clients.iter_mut().zip(["a", "b", "c", "d", "e"]) {
-        assert_eq!(text(client), format!("1) \"queue\"\n2) \"{element}\""));
+        assert_eq!(client.reply_or_closed(), format!("1) \"queue\"\n2) \"{element}\""));
     }
     assert_eq!(other.ask("LRANGE queue 0 -1"), "1) \"f\"");
     wait_for(&mut other, 0);
@@ -52,18 +47,18 @@ fn elements_move_on_through_lists_that_are_waited_for() {
     let mut second = waiting(&node, &mut other, 2, "BLMOVE b c LEFT RIGHT 0");
     let mut first = waiting(&node, &mut other, 3, "BRPOPLPUSH a b 0");
     other.ask("LPUSH a x");
-    assert_eq!((text(&mut first), text(&mut second)), ("\"x\"".into(), "\"x\"".into()));
-    assert_eq!(text(&mut last), "1) \"c\"\n2) \"x\"");
+    assert_eq!((first.reply_or_closed(), second.reply_or_closed()), ("\"x\"".into(), "\"x\"".into()));
+    assert_eq!(last.reply_or_closed(), "1) \"c\"\n2) \"x\"");
     let mut scored = waiting(&node, &mut other, 1, "BZPOPMIN z 0");
     other.ask("ZADD z 2 two 1 one");
-    assert_eq!(text(&mut scored), "1) \"z\"\n2) \"one\"\n3) \"1\"");
+    assert_eq!(scored.reply_or_closed(), "1) \"z\"\n2) \"one\"\n3) \"1\"");
     // Something else under the key is an error at once, or no reason to stop waiting.
     assert!(other.ask("BLPOP z 0").contains("WRONGTYPE"));
     let mut patient = waiting(&node, &mut other, 1, "BLPOP s 0");
     other.ask("SET s 1");
     other.ask("DEL s");
     other.ask("RPUSH s y");
-    assert_eq!(text(&mut patient), "1) \"s\"\n2) \"y\"");
+    assert_eq!(patient.reply_or_closed(), "1) \"s\"\n2) \"y\"");
 }
 
 #[test]
@@ -86,9 +81,9 @@ fn a_wait_ends_by_its_time_by_a_word_or_at_once_in_a_transaction() {
         wait_for(&mut other, 1);
         assert!(other.ask("CLIENT LIST").contains("flags=b"));
         assert_eq!(other.ask(&format!("CLIENT UNBLOCK {id}{how}")), "(integer) 1");
-        let answer = text(&mut client);
+        let answer = client.reply_or_closed();
         assert!(answer.starts_with(reply), "{answer}");
-        assert_eq!(text(&mut client), "PONG");
+        assert_eq!(client.reply_or_closed(), "PONG");
     }
     assert_eq!(other.ask("RPUSH queue a"), "(integer) 1", "nobody waits any more");
 }
@@ -124,12 +119,14 @@ fn thousands_wait_and_each_gets_one() {
     let mut other = node.connect();
     let mut clients: Vec<Client> = (0..MANY).map(|_| node.connect()).collect();
     clients.iter_mut().for_each(|client| client.send(b"BLPOP queue 0\r\n"));
-    wait_for(&mut other, MANY as u64);
+    wait_for(&mut other, MANY);
     let elements: Vec<String> = (0..MANY).map(|n| n.to_string()).collect();
     other.ask(&format!("RPUSH queue {}", elements.join(" ")));
     let mut got: Vec<usize> = clients
         .iter_mut()
-        .map(|client| text(client).rsplit('"').nth(1).and_then(|n| n.parse().ok()).expect("an element"))
+        .map(|client| {
+            client.reply_or_closed().rsplit('"').nth(1).and_then(|n| n.parse().ok()).expect("an element")
+        })
         .collect();
     got.sort_unstable();
     assert!(got.into_iter().eq(0..MANY));
@@ -150,14 +147,14 @@ fn an_entry_is_for_all_who_read_and_for_one_of_each_group() {
     let mut three = waiting(&node, &mut other, 5, &request("h", "three"));
     other.ask("XADD s 1-1 field a");
     for client in readers.iter_mut().chain([&mut one, &mut three]) {
-        let entry = text(client);
+        let entry = client.reply_or_closed();
         assert!(entry.contains("\"1-1\"") && entry.contains("\"a\""), "{entry}");
     }
     wait_for(&mut other, 1);
     other.ask("XADD s 2-1 field b");
-    assert!(text(&mut two).contains("\"2-1\""));
+    assert!(two.reply_or_closed().contains("\"2-1\""));
     let mut last = waiting(&node, &mut other, 1, &request("g", "two"));
     other.ask("DEL s");
-    assert!(text(&mut last).contains("NOGROUP"));
+    assert!(last.reply_or_closed().contains("NOGROUP"));
     assert_eq!(other.ask("XREAD BLOCK 10 STREAMS s 0"), "(nil)");
 }

@@ -2,21 +2,11 @@
 
 use std::time::Duration;
 
-use slotcast_testkit::client::{Client, LIMIT};
+use slotcast_testkit::client::LIMIT;
 use slotcast_testkit::poll;
 
 use crate::node::Node;
 use crate::{operator_cases, request_cases};
-
-/// A figure of INFO.
-pub fn figure(client: &mut Client, section: &str, name: &str) -> u64 {
-    let text = client.ask(&format!("INFO {section}"));
-    let line = text.split(['\r', '\n', '\\', '"']).find_map(|line| {
-        let line = line.strip_prefix('n').filter(|rest| rest.starts_with(name)).unwrap_or(line);
-        line.strip_prefix(name)?.strip_prefix(':')
-    });
-    line.and_then(|figure| figure.parse().ok()).unwrap_or_else(|| panic!("no {name} in {text}"))
-}
 
 #[test]
 fn requests_begin_and_end_once() {
@@ -36,9 +26,9 @@ fn operators_see_what_redis_shows_them() {
     let node = Node::start(&["--enable-debug-command", "yes"]);
     operator_cases::all(node.port);
     let mut client = node.connect();
-    let changes = figure(&mut client, "persistence", "rdb_changes_since_last_save");
+    let changes = client.figure("persistence", "rdb_changes_since_last_save");
     client.ask("SETBIT n 0 0");
-    assert_eq!(figure(&mut client, "persistence", "rdb_changes_since_last_save"), changes + 1);
+    assert_eq!(client.figure("persistence", "rdb_changes_since_last_save"), changes + 1);
     assert_eq!(client.ask("DEBUG SLEEP 0.02"), "OK");
     assert!(client.ask("SLOWLOG GET").contains("SLEEP"));
 }

@@ -3,7 +3,8 @@
 use std::process::{Command, Stdio};
 
 use crate::full_cache_cases as cases;
-use crate::full_cache_client::{Cache, MB, VALUE, figure, is_ok, named};
+use crate::full_cache_client::{Cache, MB, VALUE, is_ok, named};
+use slotcast_testkit::client::figure;
 use slotcast_testkit::ports::next_port;
 
 use crate::node::{Node, binary, until};

@@ -1,6 +1,7 @@
 //! The ways to ask the program for help.
 
-use crate::tools::{refused, succeeds};
+use crate::node::succeeds;
+use crate::tools::refused;
 
 #[test]
 fn the_full_help_begins_with_the_short_one() {

@@ -7,7 +7,6 @@ use slotcast_testkit::poll;
 use slotcast_wire::args::OwnedArgs;
 
 use crate::configuration::Folder;
-use crate::figures::figure;
 use slotcast_testkit::client::{Client, LIMIT};
 
 use crate::node::{Node, until};
@@ -141,7 +140,7 @@ fn maxmemory_refuses_or_evicts_as_the_policy_says() {
     assert_eq!(client.ask("DEL a0"), "(integer) 1", "and so do removals");
     assert_eq!(client.ask("CONFIG SET maxmemory-policy allkeys-lru"), "OK");
     assert_eq!(fill(&mut client, "b", ""), "");
-    let used = figure(&mut client, "memory", "used_memory");
+    let used = client.figure("memory", "used_memory");
     assert!(used < 4 << 20, "{used}");
     assert_eq!(client.ask("FLUSHALL"), "OK");
     assert_eq!(client.ask("CONFIG SET maxmemory-policy volatile-ttl"), "OK");
@@ -157,7 +156,7 @@ fn less_memory_is_given_back_without_a_write_and_exec_keeps_to_it() {
     let value = "v".repeat(1000);
     (0..5000).for_each(|n| assert_eq!(client.ask(&format!("SET {n} {value}")), "OK"));
     assert_eq!(client.ask("CONFIG SET maxmemory 2mb"), "OK");
-    until("keys are still there", || figure(&mut client, "memory", "used_memory") <= 2 << 20);
+    until("keys are still there", || client.figure("memory", "used_memory") <= 2 << 20);
     assert_eq!(client.ask("CONFIG SET maxmemory 0 maxmemory-policy noeviction"), "OK");
     assert_eq!((client.ask("MULTI"), client.ask("SET more 1")), ("OK".into(), "QUEUED".into()));
     assert_eq!(other.ask("CONFIG SET maxmemory 1mb"), "OK");
@@ -202,12 +201,12 @@ fn unfinished_requests_cost_what_has_arrived_and_nothing_when_they_are_gone() {
     let half: Vec<Client> = (0..80).map(|_| unfinished(&node)).collect();
     let arrived = half.len() * (4 << 20);
     let mut other = node.connect();
-    until("not all has arrived", || figure(&mut other, "memory", "mem_clients_normal") > arrived as u64);
+    until("not all has arrived", || other.figure("memory", "mem_clients_normal") > arrived);
     let grown = || node.resident().saturating_sub(before);
     until("more than has arrived", || grown() < arrived + arrived / 4 + (32 << 20));
     drop(half);
     until("not given back", || grown() < 32 << 20);
-    assert!(figure(&mut other, "memory", "mem_clients_normal") < 1 << 20);
+    assert!(other.figure("memory", "mem_clients_normal") < 1 << 20);
 }
 
 #[test]
@@ -219,8 +218,8 @@ fn beyond_maxmemory_clients_the_largest_are_closed_first() {
     spared.send(b"*2\r\n$4\r\nECHO\r\n$5000000\r\n");
     spared.send(&[b'x'; 4_900_000]);
     let _half: Vec<Client> = (0..30).map(|_| unfinished(&node)).collect();
-    until("nobody was closed", || figure(&mut small, "stats", "evicted_clients") > 20);
-    until("too much is held", || figure(&mut small, "memory", "mem_clients_normal") <= (1 << 30) / 100 * 3);
+    until("nobody was closed", || small.figure("stats", "evicted_clients") > 20);
+    until("too much is held", || small.figure("memory", "mem_clients_normal") <= (1 << 30) / 100 * 3);
     until("their memory is not given back", || node.resident() < 128 << 20);
     spared.send(&[b'x'; 100_000]);
     spared.send(b"\r\n");
@@ -242,8 +241,8 @@ fn replies_that_are_not_read_count_for_maxmemory_clients() {
     let (mut other, mut deaf) = (node.connect(), node.connect());
     assert_eq!(other.ask("SETRANGE long 31999999 x"), "(integer) 32000000");
     deaf.send(b"GET long\r\n");
-    until("it is not closed", || figure(&mut other, "stats", "evicted_clients") == 1);
-    until("its reply is kept", || figure(&mut other, "memory", "mem_clients_normal") < 1 << 20);
+    until("it is not closed", || other.figure("stats", "evicted_clients") == 1);
+    until("its reply is kept", || other.figure("memory", "mem_clients_normal") < 1 << 20);
 }
 
 #[test]
@@ -256,7 +255,7 @@ fn the_places_of_a_blocked_request_count_for_maxmemory_clients() {
     assert_eq!(large.ask(&format!("BLPOP {} 0", keys.join(" "))), "closed");
     assert_eq!(other.ask("RPUSH list element"), "(integer) 1");
     assert!(small.next().is_some_and(|reply| reply.to_string().contains("element")));
-    assert_eq!(figure(&mut other, "stats", "evicted_clients"), 1);
+    assert_eq!(other.figure("stats", "evicted_clients"), 1);
 }
 
 #[test]
@@ -278,7 +277,7 @@ fn a_tracking_client_that_never_reads_costs_a_few_megabytes() {
     assert_eq!(deaf.ask("CLIENT TRACKING ON BCAST"), "OK");
     (0..8).for_each(|_| write());
     let mut other = node.connect();
-    let held = figure(&mut other, "memory", "mem_clients_normal");
+    let held = other.figure("memory", "mem_clients_normal");
     assert!(held < 8 << 20, "{held}");
     until("it costs more", || {
         write(); // A thread gives freed pages back when it goes on.

@@ -1,6 +1,6 @@
 //! A single node's snapshots and walks under writes.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use slotcast_testkit::client::Client;
 
@@ -9,12 +9,7 @@ use crate::moment_cases::{
     pages_change_before_a_backup_is_read, write_pages,
 };
 use crate::node::{Node, until};
-
-fn folder(name: &str) -> PathBuf {
-    let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
-    let _ = std::fs::remove_dir_all(&folder);
-    folder
-}
+use crate::saving::folder;
 
 fn is_saving(client: &mut Client) -> bool {
     client.ask("INFO persistence").contains("rdb_bgsave_in_progress:1")
@@ -41,7 +36,7 @@ fn a_backup_outlasts_swaps_and_flushes() {
 
 #[test]
 fn saves_and_rewrites_end_while_a_second_database_is_busy() {
-    let dir = folder("moments-busy");
+    let dir = PathBuf::from(folder("moments-busy"));
     let flags = ["--dir", dir.to_str().unwrap(), "--appendonly", "yes", "--auto-aof-rewrite-percentage", "0"];
     let node = Node::start(&flags);
     let (mut admin, mut writer) = (node.connect(), node.connect());
@@ -84,7 +79,7 @@ fn saves_and_rewrites_end_while_a_second_database_is_busy() {
 
 #[test]
 fn a_save_finds_its_moment_between_long_scripts() {
-    let dir = folder("moments-scripts");
+    let dir = PathBuf::from(folder("moments-scripts"));
     let node = Node::start(&["--dir", dir.to_str().unwrap()]);
     let script = r#"EVAL "redis.call('set','half',1) for i=1,1e7 do end redis.call('del','half')" 0"#;
     let mut client = node.connect();

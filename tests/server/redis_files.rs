@@ -7,9 +7,9 @@ use std::process::Command;
 use slotcast_testkit::ports::next_port;
 use slotcast_wire::args::OwnedArgs;
 
-use crate::node::{Node, binary, until};
+use crate::node::{Node, binary, succeeds, until};
 use crate::saving::{folder, stop};
-use crate::tools::{refused, run, succeeds};
+use crate::tools::{refused, run};
 
 /// Commands as an append-only file has them; words are split at `|` if there is one, and else at spaces.
 fn log(commands: &[&str]) -> Vec<u8> {

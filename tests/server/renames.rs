@@ -10,7 +10,7 @@ const RENAMES: [&str; 3] =
     ["--rename-command FLUSHALL ''", "--rename-command set Put", "--rename-command CONFIG tune"];
 
 fn replies(client: &mut Client, count: usize) -> Vec<String> {
-    (0..count).map(|_| client.next().map_or("closed".into(), |reply| reply.to_string())).collect()
+    (0..count).map(|_| client.reply_or_closed()).collect()
 }
 
 #[test]

@@ -7,9 +7,8 @@ use std::fmt::Write as _;
 use std::net::TcpStream;
 use std::path::Path;
 use std::process::{Command, Stdio};
-use std::time::Instant;
 
-use slotcast_testkit::client::{Client, LIMIT, connect};
+use slotcast_testkit::client::{Client, connect};
 use slotcast_testkit::ports::next_port;
 use slotcast_testkit::server::Server;
 use slotcast_wire::frame::Frame;
@@ -105,11 +104,9 @@ impl Player {
 
     /// Until no more connections are listed than the script has.
     fn await_gone(&self) {
-        let since = Instant::now();
         let mut look = connect(self.port);
-        while look.ask("CLIENT LIST").matches(" laddr=").count() > self.connections.len() + 1 {
-            assert!(since.elapsed() < LIMIT, "a connection that has quit is still there");
-        }
+        let is_gone = || look.ask("CLIENT LIST").matches(" laddr=").count() <= self.connections.len() + 1;
+        until("a connection that has quit is gone", is_gone);
     }
 
     /// Appends what the connections were told, in front of the answers to a further request of each. CLIENT ID answers

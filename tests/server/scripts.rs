@@ -2,9 +2,10 @@
 
 use std::fs;
 use std::io::ErrorKind;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use slotcast_testkit::client::Client;
+use slotcast_testkit::usage::processor_time;
 use slotcast_wire::args::OwnedArgs;
 
 use crate::node::{Node, until};
@@ -53,13 +54,6 @@ fn requests_for_a_database_that_a_script_holds_wait_and_are_then_told_so() {
     assert_eq!(other.ask("SCRIPT KILL"), "OK");
     assert!(script.reply().contains("killed by user"));
     assert_eq!(queued.ask("GET a"), "\"1\"");
-}
-
-/// The processor time of a process or thread, by its folder in `/proc`, in hundredths of a second. 0 if it has ended.
-fn processor_time(folder: &Path) -> i64 {
-    let stat = fs::read_to_string(folder.join("stat")).unwrap_or_default();
-    let behind_name = stat.rsplit(')').next().unwrap_or_default();
-    behind_name.split_whitespace().skip(11).take(2).map(|ticks| ticks.parse::<i64>().unwrap()).sum()
 }
 
 #[test]

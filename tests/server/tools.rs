@@ -2,40 +2,21 @@
 
 use std::fs;
 use std::io::Write;
-use std::net::{Shutdown, TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::os::unix::fs::PermissionsExt;
-use std::process::{Command, Stdio};
 
 use slotcast_testkit::authority::{Authority, directory};
 use slotcast_testkit::client::{Client, connect};
 use slotcast_testkit::ports::{next_port, ports};
+use slotcast_testkit::proxy::Proxy;
 use slotcast_wire::args::OwnedArgs;
 
-use crate::node::{Node, binary, until};
+use crate::node::{Node, run_with, succeeds, until};
 use crate::saving::folder;
 use crate::script::Redis;
 
-/// The exit code, and all that was printed.
-fn run_with(prepare: impl FnOnce(&mut Command) -> &mut Command, words: &[&str]) -> (Option<i32>, String) {
-    let mut command = Command::new("timeout");
-    command
-        .args(["--foreground", "300", &binary()])
-        .args(words)
-        .env_remove("REDISCLI_AUTH")
-        .stdin(Stdio::null());
-    let ended = prepare(&mut command).output().expect("it runs");
-    (ended.status.code(), String::from_utf8_lossy(&[ended.stdout, ended.stderr].concat()).into_owned())
-}
-
 pub fn run(words: &[&str]) -> (Option<i32>, String) {
     run_with(|command| command, words)
-}
-
-#[track_caller]
-pub fn succeeds(words: &[&str]) -> String {
-    let (code, said) = run(words);
-    assert_eq!(code, Some(0), "{words:?}: {said}");
-    said
 }
 
 #[track_caller]
@@ -168,22 +149,6 @@ impl Drop for Trial {
     }
 }
 
-/// Another port that leads there, as a container's published one does.
-fn port_mapped_to(port: u16) -> u16 {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-    let mapped = listener.local_addr().expect("its address").port();
-    std::thread::spawn(move || {
-        for near in listener.incoming().flatten() {
-            let Ok(far) = TcpStream::connect(("127.0.0.1", port)) else { continue };
-            let copy = |socket: &TcpStream| socket.try_clone().expect("a descriptor");
-            for (mut from, mut to) in [(copy(&near), copy(&far)), (far, near)] {
-                std::thread::spawn(move || (std::io::copy(&mut from, &mut to), to.shutdown(Shutdown::Both)));
-            }
-        }
-    });
-    mapped
-}
-
 #[test]
 fn a_trial_cluster_comes_up_is_backed_up_and_goes_down() {
     let in_a_row = || Some(ports(9)).filter(|ports| ports[8] == ports[0] + 8);
@@ -204,7 +169,8 @@ fn a_trial_cluster_comes_up_is_backed_up_and_goes_down() {
     until("the console is named", || is_named(cluster(&["status"])));
     let [url, plain] = [&first, &standalone].map(|port| format!("redis://127.0.0.1:{port}"));
     until("the nodes are listed", || run(&["status", &url]).1.contains(&format!(":{first}  up")));
-    let mapped = format!("127.0.0.1:{}", port_mapped_to(base + 3));
+    let proxy = Proxy::start(base + 3);
+    let mapped = proxy.address.to_string();
     until("a standalone port tells its cluster's health", || {
         let (code, said) = run(&["status", &mapped]);
         code == Some(0) && said.contains("standalone port") && said.contains("health: good")

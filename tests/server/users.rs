@@ -25,7 +25,7 @@ fn limited(rules: &str) -> (Node, Client, Client) {
 fn pipelined(client: &mut Client, requests: &[&str]) -> Vec<String> {
     let bytes = requests.iter().flat_map(|line| line.split(' ').collect::<OwnedArgs>().encoded().to_vec());
     client.send(&bytes.collect::<Vec<u8>>());
-    requests.iter().map(|_| client.next().map_or("closed".into(), |frame| frame.to_string())).collect()
+    requests.iter().map(|_| client.reply_or_closed()).collect()
 }
 
 #[test]
@@ -230,25 +230,21 @@ fn wait(user: &mut Client, admin: &mut Client, request: &str) {
     until("it does not wait", || admin.ask("INFO clients").contains("blocked_clients:1"));
 }
 
-fn next(client: &mut Client) -> String {
-    client.next().map_or("closed".into(), |frame| frame.to_string())
-}
-
 #[test]
 fn who_waits_for_an_element_does_so_only_while_it_has_the_right() {
     let (_node, mut admin, mut user) = limited("~* +@all");
     wait(&mut user, &mut admin, "XREAD BLOCK 0 STREAMS s $");
     pipelined(&mut admin, &["ACL SETUSER bob -get", "XADD s * a entry"]);
-    assert!(next(&mut user).contains("entry"), "another change of its user costs it nothing");
+    assert!(user.reply_or_closed().contains("entry"), "another change of its user costs it nothing");
     for request in ["BLPOP q 0", "XREAD BLOCK 0 STREAMS s $"] {
         wait(&mut user, &mut admin, request);
         admin.ask("ACL SETUSER bob resetkeys");
-        assert_eq!(next(&mut user), DENIED_KEY);
+        assert_eq!(user.reply_or_closed(), DENIED_KEY);
         admin.ask("ACL SETUSER bob ~*");
     }
     wait(&mut user, &mut admin, "BLPOP q 0");
     pipelined(&mut admin, &["ACL DELUSER bob", "RPUSH q secret"]);
-    assert_eq!(next(&mut user), "closed");
+    assert_eq!(user.reply_or_closed(), "closed");
     until("the element is lost", || admin.ask("LLEN q") == "(integer) 1");
 }
 
@@ -262,7 +258,7 @@ fn monitor_ends_with_reset_and_with_the_right_to_it() {
     (0..2).for_each(|_| assert_eq!(user.ask("PING"), "(error) NOAUTH Authentication required."));
     assert_eq!((user.ask("AUTH bob pw"), user.ask("MONITOR")), ("OK".into(), "OK".into()));
     pipelined(&mut admin, &["ACL SETUSER bob -monitor", "SET secret 2"]);
-    assert_eq!(next(&mut user), "closed");
+    assert_eq!(user.reply_or_closed(), "closed");
 }
 
 #[test]
@@ -274,7 +270,7 @@ fn a_monitor_is_not_shown_the_password_of_migrate() {
         ("AUTH2 keys pw REPLACE", r#""AUTH2" "(redacted)" "(redacted)" "REPLACE""#),
     ] {
         admin.ask(&format!("MIGRATE 127.0.0.1 1  0 10 {options}"));
-        let line = next(&mut user);
+        let line = user.reply_or_closed();
         assert!(line.ends_with(shown), "{line}");
     }
 }

@@ -1,15 +1,12 @@
 //! The cluster: three processes of the real server on this machine, each with a directory of its own.
 
-use std::fs;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::path::Path;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use nix::sys::signal::Signal;
 use serde::Serialize;
-use slotcast_testkit::ports::ports;
-use slotcast_testkit::server::Server;
+use slotcast_testkit::cluster::Cluster;
 use slotcast_wire::frame::Frame;
 use slotcast_wire::range::slot_range;
 use slotcast_wire::slot::SLOTS;
@@ -29,84 +26,79 @@ pub enum State {
     Dead,
 }
 
-struct Node {
-    port: u16,
-    state: State,
-    child: Option<Server>,
-}
-
 /// See the module's documentation. When it is dropped, the processes end, and their directories go.
 pub struct Nodes {
-    server: PathBuf,
-    folder: PathBuf,
-    nodes: Mutex<Vec<Node>>,
+    running: Mutex<Running>,
+}
+
+struct Running {
+    cluster: Cluster,
+    states: [State; SHARDS],
 }
 
 impl Nodes {
     /// One a shard.
     pub fn start(server: &Path) -> Result<Nodes, String> {
-        let own = std::process::id();
-        let folder = std::env::temp_dir().join(format!("slotcast-simulator-{own}"));
-        let mut ports = ports(SHARDS);
-        ports.sort_unstable();
-        let nodes = ports.into_iter().map(|port| Node { port, state: State::Dead, child: None }).collect();
-        let nodes = Nodes { server: server.to_owned(), folder, nodes: Mutex::new(nodes) };
+        // The server's defaults, which the launcher changes for tests.
+        let flags = ["--enable-debug-command", "no", "--io-threads-always-active", "no"];
+        let mut cluster = Cluster::planned(SHARDS, "simulator", &flags);
+        cluster.binary = server.to_owned();
+        cluster.dir = std::env::temp_dir().join(format!("slotcast-simulator-{}", std::process::id()));
+        let nodes = Nodes { running: Mutex::new(Running { cluster, states: [State::Dead; SHARDS] }) };
         nodes.revive().map_err(|error| format!("{} can't be started: {error}", server.display()))?;
         Ok(nodes)
     }
 
-    fn lock(&self) -> MutexGuard<'_, Vec<Node>> {
-        self.nodes.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, Running> {
+        self.running.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// As they call themselves.
     pub fn addresses(&self) -> Vec<String> {
-        self.lock().iter().map(|node| format!("127.0.0.1:{}", node.port)).collect()
+        self.lock().cluster.ports.iter().map(|port| format!("127.0.0.1:{port}")).collect()
     }
 
     /// What each does.
     pub fn states(&self) -> Vec<State> {
-        self.lock().iter().map(|node| node.state).collect()
+        self.lock().states.to_vec()
     }
 
     /// All run.
     pub fn revive(&self) -> std::io::Result<()> {
-        let seeds = self.addresses();
-        for (number, node) in self.lock().iter_mut().enumerate() {
-            match &node.child {
-                Some(child) => child.signal(Signal::SIGCONT),
-                None => {
-                    let folder = self.folder.join(format!("node{}", number + 1));
-                    let mut command = Command::new(&self.server);
-                    command.args(["--port", &node.port.to_string()]);
-                    command.args(["--cluster-enabled", "yes", "--cluster-seeds"]).args(&seeds);
-                    node.child = Some(Server::start(&mut command, &folder, &folder.join("log"))?);
-                }
+        let Running { cluster, states } = &mut *self.lock();
+        for (number, state) in states.iter_mut().enumerate() {
+            match cluster.server(number) {
+                Some(server) => server.signal(Signal::SIGCONT),
+                None => cluster.try_run(number, &[])?,
             }
-            node.state = State::Runs;
+            *state = State::Runs;
         }
         Ok(())
     }
 
     /// SIGSTOP.
     pub fn pause(&self, number: usize) {
-        let node = &mut self.lock()[number];
-        if let Some(child) = &node.child {
-            child.signal(Signal::SIGSTOP);
-            node.state = State::Paused;
+        let mut running = self.lock();
+        if let Some(server) = running.cluster.server(number) {
+            server.signal(Signal::SIGSTOP);
+            running.states[number] = State::Paused;
         }
     }
 
     /// SIGKILL.
     pub fn kill(&self, number: usize) {
-        self.lock()[number].end();
+        let mut running = self.lock();
+        if running.states[number] != State::Dead {
+            running.cluster.kill(number);
+            running.states[number] = State::Dead;
+        }
     }
 
     /// Which node leads each shard, as any node says that runs; none: nobody, or it isn't known. All slots are the shards', in
     /// their order and in equal parts.
     pub async fn leaders(&self) -> [Option<usize>; SHARDS] {
-        let ports: Vec<(u16, State)> = self.lock().iter().map(|node| (node.port, node.state)).collect();
-        for (port, _) in ports.iter().filter(|(_, state)| *state == State::Runs) {
+        let ports = self.lock().cluster.ports.clone();
+        for (port, _) in ports.iter().zip(self.states()).filter(|(_, state)| *state == State::Runs) {
             let asked = SocketAddr::from((Ipv4Addr::LOCALHOST, *port));
             let Ok(mut channel) = Channel::open(&asked.to_string()).await else { continue };
             let Ok(Frame::Array(ranges)) = channel.ask(&["CLUSTER", "SLOTS"]).await else { continue };
@@ -114,23 +106,9 @@ impl Nodes {
             return std::array::from_fn(|shard| {
                 let middle = ((2 * shard + 1) * SLOTS / (2 * SHARDS)) as u16;
                 let (_, leader) = ranges.iter().find(|(slots, _)| slots.contains(&middle))?;
-                ports.iter().position(|(port, _)| *port == leader.port())
+                ports.iter().position(|port| *port == leader.port())
             });
         }
         [None; SHARDS]
-    }
-}
-
-impl Node {
-    fn end(&mut self) {
-        self.child = None;
-        self.state = State::Dead;
-    }
-}
-
-impl Drop for Nodes {
-    fn drop(&mut self) {
-        self.lock().iter_mut().for_each(Node::end);
-        let _ = fs::remove_dir_all(&self.folder);
     }
 }

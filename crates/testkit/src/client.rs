@@ -27,6 +27,13 @@ pub fn exchange(port: u16, text: &str, patience: Duration) -> io::Result<String>
     io::read_to_string(stream)
 }
 
+/// The number that a text of INFO has under a name.
+#[track_caller]
+pub fn figure(text: &str, name: &str) -> usize {
+    let value = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')?.parse().ok());
+    value.unwrap_or_else(|| panic!("no {name} in {text}"))
+}
+
 /// One read that no signal ends. On a socket with a timeout, the exit of any test's child process may interrupt the call.
 pub fn read_some(mut from: impl Read, buffer: &mut [u8]) -> io::Result<usize> {
     loop {
@@ -177,6 +184,19 @@ impl Client {
     pub fn ask(&mut self, line: &str) -> String {
         let args: OwnedArgs = line.split(' ').collect();
         self.send(args.encoded());
+        self.reply_or_closed()
+    }
+
+    /// The next frame as text, or `closed`.
+    pub fn reply_or_closed(&mut self) -> String {
         self.next().map_or("closed".into(), |frame| frame.to_string())
+    }
+
+    /// A number in a section of INFO.
+    #[track_caller]
+    pub fn figure(&mut self, section: &str, name: &str) -> usize {
+        self.request(&["INFO", section]).expect("the node takes bytes");
+        let reply = self.next().expect("a reply");
+        figure(&String::from_utf8_lossy(reply.as_bytes().expect("a text")), name)
     }
 }

@@ -1,13 +1,14 @@
 //! Real nodes, three unless more are wanted, below a directory of their own, and requests to them.
 
 use std::collections::BTreeMap;
+use std::ffi::OsStr;
 use std::path::PathBuf;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
 
-use crate::client::{Client, connect, exchange};
+use crate::client::{Client, connect, exchange, figure};
 use crate::node::{binary, scratch};
 use crate::poll;
 use crate::ports::ports;
@@ -30,7 +31,9 @@ pub struct Cluster {
     /// What all nodes are run with.
     pub flags: Vec<String>,
     /// Further ones of a node, by its port.
-    own_flags: fn(u16) -> Vec<String>,
+    pub own_flags: fn(u16) -> Vec<String>,
+    /// The server's binary.
+    pub binary: PathBuf,
     /// The version (`slotcast_base::version`) that nodes understand at most when they are run; none: the newest.
     pub version: Option<u16>,
     /// Words in front of a node's command line, by its number.
@@ -83,12 +86,13 @@ impl Cluster {
     pub fn without_seeds(nodes: usize, name: &str, file: &'static str) -> Cluster {
         let mut cluster = Cluster::planned(nodes, name, &[]);
         cluster.file = Some(file);
-        (0..nodes).for_each(|n| cluster.run(n));
+        cluster.run_all();
         cluster
     }
 
-    fn serving(mut self) -> Cluster {
-        (0..self.ports.len()).for_each(|n| self.run(n));
+    /// Runs planned nodes, and waits until they serve.
+    pub fn serving(mut self) -> Cluster {
+        self.run_all();
         self.serves();
         self
     }
@@ -113,6 +117,7 @@ impl Cluster {
             names,
             flags,
             own_flags: |_| Vec::new(),
+            binary: binary().into(),
             file: None,
             seeds: usize::MAX,
             nodes,
@@ -137,10 +142,22 @@ impl Cluster {
         self.run_with(n, &[]);
     }
 
+    /// Starts all nodes, and does not wait for them.
+    pub fn run_all(&mut self) {
+        for n in 0..self.ports.len() {
+            self.run(n);
+        }
+    }
+
     /// Starts a node whose configuration is another one.
     pub fn run_with(&mut self, n: usize, flags: &[&str]) {
+        self.try_run(n, flags).unwrap();
+    }
+
+    /// [`Cluster::run_with`] for callers that report a failure themselves.
+    pub fn try_run(&mut self, n: usize, flags: &[&str]) -> std::io::Result<()> {
         let dir = self.dir.join(n.to_string());
-        std::fs::create_dir_all(&dir).unwrap();
+        std::fs::create_dir_all(&dir)?;
         let host = |n| self.names.get(&n).map_or("127.0.0.1", String::as_str);
         let seeds = self.ports.iter().take(self.seeds).enumerate();
         let seeds = seeds.map(|(n, port)| format!("{}:{port}", host(n)));
@@ -149,14 +166,14 @@ impl Cluster {
         let configured: Vec<String> = match self.file {
             Some(text) => {
                 let file = dir.join("redis.conf");
-                std::fs::write(&file, text).unwrap();
+                std::fs::write(&file, text)?;
                 vec![file.to_string_lossy().into_owned()]
             }
             None => seeds.collect(),
         };
-        let mut line = self.through.get(&n).cloned().unwrap_or_default();
-        line.push(binary());
-        let mut command = Command::new(&line[0]);
+        let mut line: Vec<&OsStr> = self.through.get(&n).into_iter().flatten().map(OsStr::new).collect();
+        line.push(self.binary.as_os_str());
+        let mut command = Command::new(line[0]);
         command
             .args(&line[1..])
             .args(configured)
@@ -168,7 +185,13 @@ impl Cluster {
             .args(flags)
             .args((self.own_flags)(self.ports[n]))
             .envs(self.version.map(|version| ("SLOTCAST_VERSION", version.to_string())));
-        self.nodes[n] = Some(Server::start(&mut command, &dir, &dir.join("log")).unwrap());
+        self.nodes[n] = Some(Server::start(&mut command, &dir, &dir.join("log"))?);
+        Ok(())
+    }
+
+    /// A node's process, unless it has been ended or was never run.
+    pub fn server(&self, n: usize) -> Option<&Server> {
+        self.nodes[n].as_ref()
     }
 
     /// SIGKILL.
@@ -260,6 +283,12 @@ impl Cluster {
         self.ask(&["SET", "probe", "1"]);
     }
 
+    /// Waits until [`is_arranged`] holds at every node.
+    #[track_caller]
+    pub fn is_arranged_everywhere(&self) {
+        self.eventually("all nodes are arranged", || self.ports.iter().all(|port| is_arranged(*port)));
+    }
+
     /// For tests that count on leaders that stay: waits until the shards' preferred nodes lead. Another node may have won the first
     /// election, and would hand over a moment later.
     pub fn is_led_at_home(&self) {
@@ -342,8 +371,7 @@ pub fn ask(port: u16, words: &[&str]) -> std::io::Result<String> {
 /// A number in a section of a node's INFO.
 #[track_caller]
 pub fn reported_figure(port: u16, section: &str, name: &str) -> usize {
-    let info = ask(port, &["INFO", section]).unwrap();
-    info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')?.parse().ok()).expect(name)
+    figure(&ask(port, &["INFO", section]).unwrap(), name)
 }
 
 /// A connection that stays, and whose replies are read line by line.
@@ -355,10 +383,25 @@ impl Connection {
         Connection(Client::open(loopback(port), LIMIT).unwrap())
     }
 
+    /// A connection that has subscribed to one channel or pattern, and has read the confirmation.
+    pub fn subscribed(port: u16, request: &str) -> Connection {
+        let mut connection = Connection::open(port);
+        connection.send(&format!("{request}\r\n"));
+        let reply = connection.array();
+        assert!(reply.len() == 3 && reply[0].ends_with("subscribe"), "{request}: {reply:?}");
+        connection
+    }
+
     /// The first line of the reply to an inline request.
     pub fn ask(&mut self, request: &str) -> String {
         self.send(&format!("{request}\r\n"));
         self.line()
+    }
+
+    /// All lines of the reply to an inline request.
+    pub fn lines(&mut self, request: &str) -> Vec<String> {
+        self.send(&format!("{request}\r\nPING\r\n"));
+        std::iter::repeat_with(|| self.line()).take_while(|line| line != "+PONG").collect()
     }
 
     /// Sends text as it is.

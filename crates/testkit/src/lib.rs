@@ -11,3 +11,4 @@ pub mod poll;
 pub mod ports;
 pub mod proxy;
 pub mod server;
+pub mod usage;

@@ -30,6 +30,26 @@ pub fn binary() -> String {
         .unwrap_or_else(|_| profile_folder().join("slotcast").display().to_string())
 }
 
+/// Runs a command of the binary to its end, and returns its exit code and all its output.
+pub fn run_with(prepare: impl FnOnce(&mut Command) -> &mut Command, words: &[&str]) -> (Option<i32>, String) {
+    let mut command = Command::new("timeout");
+    command
+        .args(["--foreground", "300", &binary()])
+        .args(words)
+        .env_remove("REDISCLI_AUTH")
+        .stdin(Stdio::null());
+    let ended = prepare(&mut command).output().expect("it runs");
+    (ended.status.code(), String::from_utf8_lossy(&[ended.stdout, ended.stderr].concat()).into_owned())
+}
+
+/// The output of a command of the binary, which must succeed.
+#[track_caller]
+pub fn succeeds(words: &[&str]) -> String {
+    let (code, said) = run_with(|command| command, words);
+    assert_eq!(code, Some(0), "{words:?}: {said}");
+    said
+}
+
 /// Where nodes keep their data: cargo's `CARGO_TARGET_TMPDIR`, which it does not tell a library.
 pub(crate) fn scratch() -> PathBuf {
     profile_folder().with_file_name("tmp")

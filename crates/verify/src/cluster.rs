@@ -2,7 +2,7 @@
 
 use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeSet;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -12,7 +12,7 @@ use tokio::time::sleep;
 use crate::calm::Pause;
 use crate::disk::Disk;
 use crate::members;
-use crate::network::{self, Network};
+use crate::network::Network;
 use crate::node::{Launch, Node};
 use crate::slots::{self, Lead};
 
@@ -61,14 +61,7 @@ impl Cluster {
         disks: bool,
     ) -> Result<Cluster, String> {
         let network = if namespaces { Some(Network::new(count).await?) } else { None };
-        let address = |index: usize| match namespaces {
-            true => SocketAddr::new(network::address(index), port),
-            false => SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), port + index as u16),
-        };
-        let node = |index: usize| {
-            let namespace = namespaces.then(|| network::namespace(index));
-            Node::new(index + 1, address(index), folder, namespace, launch.clone())
-        };
+        let node = |index| Node::new(index, port, folder, namespaces, launch.clone());
         let mut nodes: Vec<Node> = (0..count).map(node).collect();
         if disks {
             for node in &mut nodes {

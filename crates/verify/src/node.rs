@@ -11,11 +11,12 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::Signal;
 use slotcast_testkit::availability::Ports;
 use slotcast_testkit::bad_disk::{self, BadDisk};
+use slotcast_testkit::proxy::loopback;
 use slotcast_testkit::server::Server;
 use tokio::time::sleep;
 
 use crate::disk::Disk;
-use crate::network::{cache_address, enter, other_address};
+use crate::network::{self, cache_address, enter, other_address};
 
 /// A node that has not ended so long after SIGTERM hangs.
 pub const STOP: Duration = Duration::from_secs(30);
@@ -103,24 +104,25 @@ pub struct Node {
     pub disk: Option<Disk>,
     /// Makes its directory slow, hung or full, after [`Node::use_bad_disk`].
     pub bad_disk: Option<BadDisk>,
-    launch: Launch,
+    /// How it is started.
+    pub launch: Launch,
     /// How its last process has ended.
     pub exit: Cell<Option<ExitStatus>>,
 }
 
 impl Node {
-    /// A node that does not run yet.
-    pub fn new(
-        number: usize,
-        address: SocketAddr,
-        folder: &Path,
-        namespace: Option<String>,
-        launch: Launch,
-    ) -> Node {
+    /// A node that does not run yet. In its own network namespace it listens at `port`; on loopback, `index` ports above that.
+    pub fn new(index: usize, port: u16, folder: &Path, has_namespace: bool, launch: Launch) -> Node {
+        let number = index + 1;
+        let namespace = has_namespace.then(|| network::namespace(index));
+        let address = match has_namespace {
+            true => SocketAddr::new(network::address(index), port),
+            false => loopback(port + index as u16),
+        };
         let dir = folder.join(format!("node{number}"));
         let log = folder.join(format!("node{number}.log"));
         let cache_address = match &namespace {
-            Some(_) => SocketAddr::new(cache_address(number - 1), address.port()),
+            Some(_) => SocketAddr::new(cache_address(index), address.port()),
             None => address,
         };
         Node {

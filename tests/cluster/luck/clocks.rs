@@ -7,7 +7,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use slotcast_testkit::client::exchange;
 use slotcast_testkit::ports::next_port;
 
-use super::{TAGS, health_says, leads, run_all, said, until};
+use super::{TAGS, health_says, leads, said, until};
 use crate::nodes::{Cluster, LIMIT, NODES};
 
 const HOUR: i64 = 3_600;
@@ -168,7 +168,7 @@ fn one_clock_a_year_ahead_is_told_of_and_changes_no_deadline() {
 
 fn recovers_from_a_year_ahead(nodes: usize) {
     let mut cluster = planned(nodes, "clocks-ahead");
-    run_all(&mut cluster);
+    cluster.run_all();
     set_clocks(&cluster, 0..nodes, YEAR);
     shards_follow(&cluster, YEAR);
     set_lasting(&cluster, "meanwhile");
@@ -181,7 +181,7 @@ fn recovers_from_a_year_ahead(nodes: usize) {
     // A cluster's nodes begin with their logs the first time, and with snapshots the second.
     for _ in 0..2 {
         (0..nodes).for_each(|n| cluster.stop(n));
-        run_all(&mut cluster);
+        cluster.run_all();
         has_lasting(&cluster, "meanwhile");
         keeps_time(&cluster);
         for port in &cluster.ports {
@@ -202,7 +202,7 @@ fn a_single_node_recovers_from_its_clock_a_year_ahead() {
 
 fn loses_nothing_by_an_hour_back(nodes: usize) {
     let mut cluster = planned(nodes, "clocks-back");
-    run_all(&mut cluster);
+    cluster.run_all();
     set_lasting(&cluster, "before");
     set_clocks(&cluster, 0..nodes, -HOUR);
     shards_follow(&cluster, -HOUR);

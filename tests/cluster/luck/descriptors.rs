@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use super::{ONE_SHARD, health_says, reply, run_all, said, until};
+use super::{ONE_SHARD, health_says, reply, said, until};
 use crate::nodes::{Cluster, Connection, NODES};
 
 /// More than the usual soft limit.
@@ -96,7 +96,7 @@ fn nodes_that_can_open_no_file_go_on_writing_and_say_so() {
     cluster.write(0..10);
     until(|| said(cluster.ports[0], "CLUSTER HEALTH"), |health| health == "good");
     (0..NODES).for_each(|n| cluster.kill(n));
-    run_all(&mut cluster);
+    cluster.run_all();
     cluster.has(0..10);
     for n in 0..WRITES {
         assert_eq!(cluster.ask(&["STRLEN", &format!("large:{n:02}")]), format!(":{VALUE_BYTES}"));

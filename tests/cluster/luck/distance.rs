@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::relay::{RELAYED, Relay};
-use super::{ONE_SHARD, health_says, read_copy, run_all, said, until};
+use super::{ONE_SHARD, health_says, read_copy, said, until};
 use crate::nodes::{Cluster, NODES};
 
 /// Longer than a lease, so that only heartbeats keep a leader in office.
@@ -16,7 +16,7 @@ fn voters_80_ms_apart_serve_after_an_idle_moment() {
     let mut cluster = Cluster::planned(NODES, "far-voters", &[&ONE_SHARD[..], &RELAYED].concat());
     let _relays: Vec<_> =
         (0..NODES).map(|n| Relay::before(&mut cluster, n, Duration::from_millis(80))).collect();
-    run_all(&mut cluster);
+    cluster.run_all();
     cluster.serves();
     let is_served = |port: &u16| (0..5).all(|_| said(*port, "SET key value") == "+OK");
     let after_idling = || {

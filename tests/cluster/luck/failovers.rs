@@ -1,6 +1,6 @@
 //! Who answers for a shard while its leader changes, and what a node without any answers.
 
-use super::{ONE_SHARD, TAGS, leads, reply, run_all, said, settles, until};
+use super::{ONE_SHARD, TAGS, leads, reply, said, settles, until};
 use crate::nodes::{Cluster, Connection, NODES, ask};
 
 #[test]
@@ -58,7 +58,7 @@ fn flushall_and_function_load_reach_a_shard_that_is_between_two_leaders() {
 fn a_node_without_copies_is_an_empty_master() {
     let mut cluster =
         Cluster::planned(2, "no-copies", &[&ONE_SHARD[..], &["--cluster-copies", "1"]].concat());
-    run_all(&mut cluster);
+    cluster.run_all();
     cluster.serves();
     leads(cluster.ports[0], "probe");
     let mut client = Connection::open(cluster.ports[1]);

@@ -2,10 +2,12 @@
 
 use std::fs;
 
-use super::remains::slotcast;
+use slotcast_testkit::node::succeeds;
+
 use super::{dir, files, reply};
 use crate::import_cases::Importer;
 use crate::nodes::{Cluster, Connection};
+use crate::safety_nets::advised;
 
 /// In the entries that get lost.
 const MARK: &str = "the-lost-entry";
@@ -26,8 +28,8 @@ fn salvage(cluster: &mut Cluster) {
     cluster.run(0);
     cluster.serves();
     let (old, to) = (old.display().to_string(), format!("127.0.0.1:{}", cluster.ports[0]));
-    slotcast(&["--salvage", &old]);
-    slotcast(&["--load", &format!("{old}/salvaged.rdb"), "--to", &to, "--replace"]);
+    succeeds(&["--salvage", &old]);
+    succeeds(&["--load", &format!("{old}/salvaged.rdb"), "--to", &to, "--replace"]);
 }
 
 /// Has the marked entry panic in the replay, and skips it.
@@ -42,9 +44,7 @@ fn skip_unserved(cluster: &mut Cluster) {
     cluster.through.insert(0, vec!["env".into(), format!("SLOTCAST_PANIC_ON={MARK}")]);
     cluster.run(0);
     cluster.says(0, "CLUSTER SKIPENTRY");
-    let log = cluster.log(0);
-    let advice = log[log.rfind("CLUSTER SKIPENTRY").unwrap()..].split(',').next().unwrap();
-    assert_eq!(cluster.ask(&Vec::from_iter(advice.split(' '))), "+OK");
+    assert_eq!(cluster.ask(&advised(&cluster.log(0))), "+OK");
     cluster.stop(0);
     cluster.run(0);
 }

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use super::relay::{RELAYED, Relay};
-use super::{ONE_SHARD, dir, files, run_all, said, settles, until};
+use super::{ONE_SHARD, dir, files, said, settles, until};
 use crate::disks::remove_reserve;
 use crate::nodes::{Cluster, Connection, NODES};
 
@@ -40,7 +40,7 @@ fn followers_that_vote_acknowledge_nothing_that_their_full_disks_have_not_taken(
     let mut cluster = Cluster::planned(NODES, "full-and-voting", &flags);
     let relays: Vec<_> = (0..NODES).map(|n| Relay::before(&mut cluster, n, Duration::ZERO)).collect();
     (1..NODES).for_each(|n| give_small_disk(&mut cluster, n, 20));
-    run_all(&mut cluster);
+    cluster.run_all();
     settles(&cluster);
     until(|| said(cluster.ports[0], "SET key old"), |reply| reply == "+OK");
     (1..NODES).for_each(|n| fill_disk(&cluster, n));
@@ -67,7 +67,7 @@ fn the_log_stays_bounded_while_a_node_is_down() {
     let mut cluster = Cluster::planned(NODES, "log-bounded", &ONE_SHARD);
     // A quarter of what is free may be kept for a follower: on a small disk the dead one soon needs a snapshot.
     (0..NODES).for_each(|n| give_small_disk(&mut cluster, n, 256));
-    run_all(&mut cluster);
+    cluster.run_all();
     settles(&cluster);
     cluster.kill(2);
     let value = "x".repeat(1 << 20);

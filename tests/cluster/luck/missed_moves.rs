@@ -3,23 +3,19 @@
 use super::{leads, lose, read_copy, said, settles, until};
 use crate::migrations::migrate;
 use crate::nodes::Cluster;
-use crate::standalone::OFFSET;
+use crate::standalone::{OFFSET, planned};
 use crate::writer::{MOVED, keys};
 
 /// Five nodes. The shard that node `n` leads has its other replicas on the next two.
 fn start(name: &str) -> (Cluster, String) {
-    let mut cluster = Cluster::planned(5, name, &["--cluster-park-timeout", "100"]);
-    (0..5).for_each(|n| run(&mut cluster, n));
+    let mut cluster = planned(5, name, &["--cluster-park-timeout", "100"]);
+    cluster.run_all();
     settles(&cluster);
     until(|| said(cluster.ports[0], "CLUSTER NODES"), |nodes| nodes.matches("connected ").count() == 5);
     let key = keys("moved", 1, MOVED).remove(0);
     cluster.ask(&["SET", &key, "1"]);
     until(|| read_copy(cluster.ports[2], &key), |value| value == "1");
     (cluster, key)
-}
-
-fn run(cluster: &mut Cluster, n: usize) {
-    cluster.run_with(n, &["--standalone-port", &(cluster.ports[n] + OFFSET).to_string()]);
 }
 
 fn move_slots(cluster: &Cluster, key: &str, from: usize, to: usize) {
@@ -30,7 +26,7 @@ fn move_slots(cluster: &Cluster, key: &str, from: usize, to: usize) {
 /// Loses nodes, starts the stale one, and has that recover until all shards are led.
 fn recover(cluster: &mut Cluster, lost: &[usize], stale: usize) {
     lost.iter().for_each(|n| lose(cluster, *n));
-    run(cluster, stale);
+    cluster.run(stale);
     let port = cluster.ports[stale];
     until(|| said(port, "CLUSTER RECOVER FORCE"), |reply| reply.contains("missing"));
     until(
@@ -73,7 +69,7 @@ fn a_topology_that_has_missed_a_move_learns_of_it_from_the_shards() {
     // Node 0 has both shards. It is restarted too, or it might still lead the metadata group and tell the stale node.
     cluster.kill(0);
     [1, 3, 4].into_iter().for_each(|n| lose(&mut cluster, n));
-    run(&mut cluster, 0);
+    cluster.run(0);
     recover(&mut cluster, &[], 2);
     assert_eq!(cluster.ask(&["INCR", &key]), ":3");
 }

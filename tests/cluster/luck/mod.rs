@@ -30,7 +30,7 @@ fn until<T: Debug>(look: impl FnMut() -> T, is_wanted: impl Fn(&T) -> bool) -> T
 }
 
 /// The lines of the reply to an inline request, without the lengths of its arrays and strings.
-fn reply(client: &mut Connection, request: &str) -> String {
+pub fn reply(client: &mut Connection, request: &str) -> String {
     client.send(&format!("{request}\r\nPING\r\n"));
     let lines = std::iter::from_fn(|| Some(client.line()).filter(|line| line != "+PONG" && !line.is_empty()));
     lines.filter(|line| !line.starts_with(['*', '$'])).collect::<Vec<_>>().join("\n")
@@ -74,10 +74,6 @@ fn read_copy(port: u16, key: &str) -> String {
     let mut client = Connection::open(port);
     client.ask("READONLY");
     reply(&mut client, &format!("GET {key}"))
-}
-
-fn run_all(cluster: &mut Cluster) {
-    (0..cluster.ports.len()).for_each(|n| cluster.run(n));
 }
 
 fn dir(cluster: &Cluster, n: usize) -> PathBuf {

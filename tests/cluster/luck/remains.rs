@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use slotcast_testkit::node::binary;
+use slotcast_testkit::node::succeeds;
 
 use super::{ONE_SHARD, dir, files, health_says, leads, lose, said, settles, until};
 use crate::nodes::{Cluster, LIMIT, ask};
@@ -31,14 +31,6 @@ fn flip_a_bit(cluster: &Cluster, n: usize) -> Vec<u8> {
 fn aside(cluster: &Cluster, n: usize) -> PathBuf {
     let [folder] = &files(dir(cluster, n).join("set-aside"))[..] else { panic!("nothing is set aside") };
     folder.clone()
-}
-
-/// Runs the program to its end, and returns what it has printed.
-#[track_caller]
-pub fn slotcast(words: &[&str]) -> String {
-    let done = Command::new(binary()).args(words).output().unwrap();
-    assert!(done.status.success(), "{done:?}");
-    String::from_utf8(done.stdout).unwrap()
 }
 
 /// A cluster that has grown from its only seed to three nodes.
@@ -95,7 +87,7 @@ fn a_cluster_of_one_keeps_a_damaged_log_and_the_other_keys_can_be_salvaged() {
     }
     let folder = aside(&cluster, 0);
     assert!(files(folder.join("wal")).iter().any(|file| std::fs::read(file).unwrap() == damaged));
-    let report = slotcast(&["--salvage", folder.to_str().unwrap()]);
+    let report = succeeds(&["--salvage", folder.to_str().unwrap()]);
     assert!(report.contains("damaged places in the log: 1"), "{report}");
 
     let moved = cluster.dir.join("moved");
@@ -103,7 +95,7 @@ fn a_cluster_of_one_keeps_a_damaged_log_and_the_other_keys_can_be_salvaged() {
     cluster.run(0);
     cluster.serves();
     let (file, to) = (moved.join("salvaged.rdb"), format!("127.0.0.1:{}", cluster.ports[0]));
-    slotcast(&["--load", file.to_str().unwrap(), "--to", &to, "--replace"]);
+    succeeds(&["--load", file.to_str().unwrap(), "--to", &to, "--replace"]);
     cluster.has(0..DAMAGED);
     cluster.has(DAMAGED + 1..KEYS);
     assert_eq!(cluster.ask(&["EXISTS", &format!("key:{DAMAGED}")]), ":0");

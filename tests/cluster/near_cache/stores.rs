@@ -212,11 +212,7 @@ fn overtake(name: &str, newer: Option<&str>) {
                 views.run(store).await
             })
         };
-        let begun = Instant::now();
-        while origin.portions.load(Ordering::SeqCst) == 0 {
-            assert!(begun.elapsed() < LIMIT, "nothing is stored");
-            sleep(Duration::from_millis(5)).await;
-        }
+        until("something is stored", async || origin.portions.load(Ordering::SeqCst) > 0).await;
         // Its lease is gone, and another one has taken the next value from the queue and stored it.
         match newer {
             Some(value) => views.put("k", value.to_owned()).await.unwrap(),
@@ -227,10 +223,8 @@ fn overtake(name: &str, newer: Option<&str>) {
         sleep(2 * MOMENT).await;
         is_released.store(true, Ordering::SeqCst);
         origin.has_one("k", "old").await;
-        while cluster.ask(&["GET", &format!("{queue}worker")]) != "nobody" {
-            assert!(begun.elapsed() < LIMIT, "they don't leave it alone");
-            sleep(Duration::from_millis(5)).await;
-        }
+        until("they leave it alone", async || cluster.ask(&["GET", &format!("{queue}worker")]) == "nobody")
+            .await;
         cluster.ask(&["DEL", &format!("{queue}worker")]); // rather than to wait
         origin.has(&newer.map(|value| ("k".into(), value.into())).into_iter().collect()).await;
         worker.abort();

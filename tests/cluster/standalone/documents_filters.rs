@@ -1,13 +1,13 @@
 //! JSON documents and Bloom filters in a cluster, by every way in.
 
-use super::{OFFSET, leader, start};
+use super::{OFFSET, leader, planned, start};
 use crate::document_filter_cases::{
     LIMITED, changes_are_announced, check, room_is_given_once, room_is_made_first,
     what_never_fits_is_refused, write,
 };
 use crate::import_cases::Importer as Client;
 use crate::migrations::{has_slots, migrate};
-use crate::nodes::{Cluster, is_arranged};
+use crate::nodes::Cluster;
 use crate::writer::{MOVED, keys};
 
 fn at(cluster: &Cluster, node: usize) -> Client {
@@ -16,7 +16,7 @@ fn at(cluster: &Cluster, node: usize) -> Client {
 
 fn limited(name: &str, flags: &[&str]) -> Cluster {
     let cluster = start(name, &[&LIMITED, &["--durability", "memory"], flags].concat());
-    cluster.eventually("it is arranged", || cluster.ports.iter().all(|port| is_arranged(*port)));
+    cluster.is_arranged_everywhere();
     cluster.is_led_at_home();
     cluster
 }
@@ -70,10 +70,10 @@ fn all_leaders_evict_for_a_filter_before_it_is_made() {
 
 #[test]
 fn their_commands_wait_for_the_end_of_an_upgrade() {
-    let mut cluster = Cluster::planned(3, "documents-upgrade", &["--cluster-shards", "1"]);
+    let mut cluster = planned(3, "documents-upgrade", &["--cluster-shards", "1"]);
     let run = |cluster: &mut Cluster, n: usize, version| {
         cluster.version = version;
-        cluster.run_with(n, &["--standalone-port", &(cluster.ports[n] + OFFSET).to_string()]);
+        cluster.run(n);
     };
     (0..3).for_each(|n| run(&mut cluster, n, (n == 2).then_some(5)));
     cluster.serves();

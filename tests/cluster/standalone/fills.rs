@@ -111,11 +111,8 @@ fn fills_need_no_follower_up_to_a_limit_and_other_keys_are_read_meanwhile() {
     reader.send("GET k");
     let mut writers = Vec::from_iter((0..12).map(|_| Plain(connect(port))));
     (0..).zip(&mut writers).for_each(|(nth, writer)| _ = writer.send(&format!("SET large:{nth} {value}")));
-    let has_all = |line: &str| {
-        line.strip_prefix("total_net_input_bytes:")
-            .is_some_and(|bytes| bytes.parse::<usize>().unwrap() > 12 * value.len())
-    };
-    cluster.eventually("all is received", || ask(port, &["INFO", "stats"]).unwrap().lines().any(has_all));
+    let received = || reported_figure(port, "stats", "total_net_input_bytes");
+    cluster.eventually("all is received", || received() > 12 * value.len());
     assert!((2..=9).contains(&(early_fills(port) - before)), "4 MiB at most");
     signal_followers(&cluster, leader, "CONT");
     assert_eq!(reader.next(), "1");

@@ -6,7 +6,7 @@ use slotcast_testkit::client::connect;
 use slotcast_wire::frame::Frame;
 use slotcast_wire::redirect::Redirect;
 
-use super::{OFFSET, Plain, leader, start};
+use super::{Plain, leader, planned, start};
 use crate::moment_cases::Stop;
 use crate::nodes::{Cluster, ask, is_arranged};
 
@@ -179,10 +179,7 @@ fn keys_that_would_not_fit_into_a_node_are_not_merged() {
 #[test]
 fn a_full_node_merges_the_shards_that_it_has() {
     let flags = ["--cluster-shards", "3", "--cluster-copies", "1", "--durability", "memory"];
-    let mut cluster = Cluster::planned(1, "merging-full", &flags);
-    let port = (cluster.ports[0] + OFFSET).to_string();
-    cluster.run_with(0, &["--standalone-port", &port]);
-    cluster.serves();
+    let cluster = planned(1, "merging-full", &flags).serving();
     fill(&cluster);
     let mut client = Plain::at(&cluster, 0);
     client.says("CONFIG SET maxmemory 2mb maxmemory-policy noeviction; CLUSTER ARRANGE SHARDS 1", "OK; OK");

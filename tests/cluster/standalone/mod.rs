@@ -30,13 +30,20 @@ use slotcast_testkit::poll;
 use slotcast_wire::args::OwnedArgs;
 
 use crate::import_cases::shown;
-use crate::nodes::{Cluster, LIMIT, ask};
+use crate::nodes::{Cluster, LIMIT, NODES, ask};
 
 /// From a node's port to its standalone port.
 pub const OFFSET: u16 = 5_000;
 
-fn start(name: &str, flags: &[&str]) -> Cluster {
-    Cluster::start_each(name, flags, |port| vec!["--standalone-port".into(), (port + OFFSET).to_string()])
+/// Nodes that have a standalone port whenever they are run.
+pub fn planned(nodes: usize, name: &str, flags: &[&str]) -> Cluster {
+    let mut cluster = Cluster::planned(nodes, name, flags);
+    cluster.own_flags = |port| vec!["--standalone-port".into(), (port + OFFSET).to_string()];
+    cluster
+}
+
+pub fn start(name: &str, flags: &[&str]) -> Cluster {
+    planned(NODES, name, flags).serving()
 }
 
 /// The node that leads a key's shard.

@@ -12,8 +12,7 @@ use crate::standalone::{OFFSET, leader, start};
 /// With its nodes, the leader first.
 fn one_shard(name: &str, flags: &[&str]) -> (Cluster, [usize; 3]) {
     let cluster = start(name, &[&["--cluster-shards", "1"], flags].concat());
-    cluster
-        .eventually("it is arranged", || cluster.ports.iter().all(|port| crate::nodes::is_arranged(*port)));
+    cluster.is_arranged_everywhere();
     let first = leader(&cluster, "k");
     (cluster, [0, 1, 2].map(|n| (first + n) % 3))
 }

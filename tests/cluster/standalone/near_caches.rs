@@ -12,7 +12,7 @@ use slotcast_wire::frame::Frame;
 use slotcast_wire::invalidation::read_stamp;
 use tokio::time::{sleep, timeout};
 
-use super::{OFFSET, Plain, leader, start};
+use super::{OFFSET, Plain, leader, planned, start};
 use crate::nodes::{Cluster, LIMIT, ask, is_arranged};
 
 /// One in each of three shards.
@@ -170,10 +170,10 @@ async fn a_single_node_serves_a_cache() {
 
 #[tokio::test]
 async fn a_cache_reads_through_until_all_nodes_are_upgraded() {
-    let mut cluster = Cluster::planned(3, "near-mixed", &["--cluster-copies", "1"]);
+    let mut cluster = planned(3, "near-mixed", &["--cluster-copies", "1"]);
     for n in 0..3 {
         cluster.version = (n == 2).then_some(5);
-        cluster.run_with(n, &["--standalone-port", &(cluster.ports[n] + OFFSET).to_string()]);
+        cluster.run(n);
     }
     cluster.serves();
     let cache = cache_at(cluster.ports[0] + OFFSET).await;

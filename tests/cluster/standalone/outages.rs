@@ -2,20 +2,18 @@
 
 use slotcast_testkit::client::connect;
 
+use super::together::subscribed;
 use super::{OFFSET, Plain, leader};
 use crate::nodes::{Cluster, NODES, ask, is_arranged};
 
 fn start(name: &str) -> Cluster {
-    let own = |port: u16| vec!["--standalone-port".into(), (port + OFFSET).to_string()];
-    let cluster = Cluster::start_each(name, &["--cluster-shards", "1"], own);
-    cluster.eventually("all nodes know each other", || cluster.ports.iter().all(|port| is_arranged(*port)));
+    let cluster = super::start(name, &["--cluster-shards", "1"]);
+    cluster.is_arranged_everywhere();
     cluster
 }
 
 fn subscriber(port: u16) -> Plain {
-    let mut client = Plain(connect(port));
-    client.says("SUBSCRIBE news", "[subscribe news 1]");
-    client
+    subscribed(Plain(connect(port)), "news")
 }
 
 fn is_master(cluster: &Cluster, node: usize) -> bool {
@@ -78,10 +76,7 @@ fn a_subscriber_hears_all_after_a_stall_or_is_closed_and_nobody_else_is() {
 
     let mut far = subscriber(cluster.ports[2] + OFFSET);
     cluster.freeze_unfenced(2);
-    let dropped = || {
-        let stats = Plain::at(&cluster, 0).ask("INFO stats");
-        stats.lines().find(|line| line.starts_with("pubsub_dropped_messages:")).map(str::to_owned)
-    };
+    let dropped = || Plain::at(&cluster, 0).0.figure("stats", "pubsub_dropped_messages");
     let before = dropped();
     publisher.says("PUBLISH news 4; PING; PUBLISH news 5", "1; PONG; 1");
     cluster.eventually("the messages are given up", || dropped() != before);

@@ -12,9 +12,10 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 use slotcast_testkit::client::connect;
+use slotcast_testkit::usage::processor_time;
 use slotcast_wire::frame::Frame;
 
-use super::{OFFSET, Plain, leader, start};
+use super::{OFFSET, Plain, leader, planned, start};
 use crate::nodes::{Cluster, ask, is_arranged};
 
 /// The node without a replica.
@@ -64,15 +65,7 @@ fn workers_take_turns(cluster: &Cluster, takes: &str, brings: &str) {
 
 /// Ticks of processor time that a node has used.
 fn ticks(cluster: &Cluster, node: usize) -> u64 {
-    let stat = std::fs::read_to_string(format!("/proc/{}/stat", cluster.pid(node))).unwrap();
-    stat.rsplit(')')
-        .next()
-        .unwrap()
-        .split_whitespace()
-        .skip(11)
-        .take(2)
-        .map(|ticks| ticks.parse::<u64>().unwrap())
-        .sum()
+    processor_time(format!("/proc/{}", cluster.pid(node)).as_ref()) as u64
 }
 
 #[test]
@@ -157,12 +150,9 @@ fn an_element_is_delivered_or_stays_when_its_wait_ends_at_that_moment() {
 
 #[test]
 fn waiters_go_on_through_an_upgrade_and_the_death_of_a_leader_or_of_another_waiters_node() {
-    let mut cluster = Cluster::planned(RELAY + 1, "waiters-go-on", &["--cluster-shards", "1"]);
-    let run = |cluster: &mut Cluster, node: usize| {
-        cluster.run_with(node, &["--standalone-port", &(cluster.ports[node] + OFFSET).to_string()]);
-    };
+    let mut cluster = planned(RELAY + 1, "waiters-go-on", &["--cluster-shards", "1"]);
     (cluster.version, cluster.seeds) = (Some(5), RELAY);
-    (0..RELAY).for_each(|node| run(&mut cluster, node));
+    (0..RELAY).for_each(|node| cluster.run(node));
     cluster.ask(&["SET", "probe", "1"]);
     cluster.version = None;
     // Health remarks on mixed versions, so it cannot tell when a node is back.
@@ -170,7 +160,7 @@ fn waiters_go_on_through_an_upgrade_and_the_death_of_a_leader_or_of_another_wait
         let finds = || ask(cluster.ports[node] + OFFSET, &["EXISTS", "probe"]).is_ok_and(|n| n == ":1");
         cluster.eventually("it serves", finds);
     };
-    run(&mut cluster, RELAY);
+    cluster.run(RELAY);
     serves(&cluster, RELAY);
     let [mut early, mut late, mut reader, mut producer] = [RELAY; 4].map(|node| Plain::at(&cluster, node));
     block(&cluster, RELAY, &mut early, "BLPOP jobs 0");
@@ -182,7 +172,7 @@ fn waiters_go_on_through_an_upgrade_and_the_death_of_a_leader_or_of_another_wait
     producer.says("BLPOP nothing 0.001", "(nil)");
     for node in 0..RELAY {
         cluster.kill(node);
-        run(&mut cluster, node);
+        cluster.run(node);
         serves(&cluster, node);
     }
     cluster.eventually("all are upgraded", || is_arranged(cluster.ports[RELAY]));

@@ -1,9 +1,9 @@
 //! `slotcast backup` and `restore` at every port of a cluster with one shard.
 
-use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::thread;
 
+use slotcast_testkit::node::succeeds;
 use slotcast_testkit::ports::next_port;
 
 use super::{OFFSET, Plain, leader, start};
@@ -11,15 +11,6 @@ use crate::large::elections;
 use crate::nodes::{Cluster, is_arranged};
 
 const ONE_SHARD: &[&str] = &["--cluster-shards", "1"];
-
-/// All that a command has printed, which must succeed.
-fn tool(words: &[&str]) -> String {
-    let binary = std::env::var("SLOTCAST_BINARY").unwrap_or(env!("CARGO_BIN_EXE_slotcast").into());
-    let ended = Command::new(binary).args(words).env_remove("REDISCLI_AUTH").output().unwrap();
-    let said = String::from_utf8_lossy(&[ended.stdout, ended.stderr].concat()).into_owned();
-    assert!(ended.status.success(), "{words:?}: {said}");
-    said
-}
 
 fn url(port: u16) -> String {
     format!("127.0.0.1:{port}")
@@ -45,11 +36,11 @@ fn all_databases_go_through_every_port_of_a_node_without_a_replica() {
     let scanner = format!("redis://scanner:word@{}", url(port + OFFSET));
     for (number, url) in [url(port + OFFSET), url(port), url(sentinel), scanner.clone()].iter().enumerate() {
         let dir = folder(&cluster, number);
-        let said = tool(&["backup", url, &dir]);
+        let said = succeeds(&["backup", url, &dir]);
         assert!(said.starts_with("4 keys"), "{url}: {said}");
         assert_eq!(said.contains("not from one moment"), *url == scanner, "{url}: {said}");
         client.says("FLUSHALL", "OK");
-        assert!(tool(&["restore", &dir, url]).starts_with("4 keys restored\n"));
+        assert!(succeeds(&["restore", &dir, url]).starts_with("4 keys restored\n"));
         client.says("SELECT 0; GET a; SELECT 1; GET a; SELECT 15; GETRANGE b -3 -1", "OK; 0; OK; 1; OK; end");
     }
     let counts = "db0:keys=1,expires=0,avg_ttl=0\r\ndb1:keys=1,expires=1,avg_ttl=0\r\ndb15:keys=2,expires=0,avg_ttl=0\r\n";
@@ -74,13 +65,13 @@ fn a_busy_queue_is_backed_up_with_each_job_once() {
                 client.ask("LMOVE jobs0 jobs1 LEFT RIGHT; LMOVE jobs1 jobs0 LEFT RIGHT");
             }
         });
-        let backups = scope.spawn(|| [0, 1].map(|n| tool(&["backup", &url(ports[n]), &dirs[n]]))).join();
+        let backups = scope.spawn(|| [0, 1].map(|n| succeeds(&["backup", &url(ports[n]), &dirs[n]]))).join();
         is_done.store(true, Relaxed);
         backups.unwrap();
     });
     for dir in &dirs {
         client.says("DEL jobs0 jobs1", "2");
-        tool(&["restore", dir, &url(follower)]);
+        succeeds(&["restore", dir, &url(follower)]);
         let lists = client.ask("LRANGE jobs0 0 -1; LRANGE jobs1 0 -1");
         let mut jobs = Vec::from_iter(lists.split(['[', ' ', ']']).filter_map(|job| job.parse::<u32>().ok()));
         jobs.sort_unstable();
@@ -100,12 +91,12 @@ fn a_long_list_is_restored_without_an_election_and_through_a_failover() {
         client.says(&format!("RPUSH list {n}{}", "x".repeat(400_000)), &n.to_string());
     }
     let (expected, before) = (client.ask("DBSIZE; TTL list; LRANGE list 0 -1"), elections(&cluster));
-    tool(&["backup", &to, &dir]);
-    tool(&["restore", &dir, &url(cluster.ports[(first + 1) % 3] + OFFSET), "--replace"]);
+    succeeds(&["backup", &to, &dir]);
+    succeeds(&["restore", &dir, &url(cluster.ports[(first + 1) % 3] + OFFSET), "--replace"]);
     assert_eq!(elections(&cluster), before);
     client.says("LLEN list; FLUSHALL", "40; OK");
     thread::scope(|scope| {
-        let restore = scope.spawn(|| tool(&["restore", &dir, &to]));
+        let restore = scope.spawn(|| succeeds(&["restore", &dir, &to]));
         while client.ask("DBSIZE") == "0" && !restore.is_finished() {}
         cluster.kill(first);
         assert!(["0", "40"].contains(&&*client.ask("LLEN list")), "a part of it can be seen");

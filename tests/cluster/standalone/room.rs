@@ -1,7 +1,7 @@
 //! A follower refuses a write for want of memory only if the leader's keys leave none.
 
 use super::{Plain, start};
-use crate::nodes::{NODES, is_arranged};
+use crate::nodes::NODES;
 
 /// A follower applies a deletion a moment after the leader has answered it, so some round meets that moment.
 const ROUNDS: usize = 150;
@@ -11,7 +11,7 @@ fn the_room_that_a_deletion_has_made_is_there_at_every_node() {
     let cluster =
         start("room", &["--cluster-shards", "1", "--durability", "memory", "--maxmemory-clients", "0"]);
     cluster.is_led_at_home();
-    cluster.eventually("all nodes know each other", || cluster.ports.iter().all(|port| is_arranged(*port)));
+    cluster.is_arranged_everywhere();
     let mut leader = Plain::at(&cluster, 0);
     let mut followers = Vec::from_iter((1..NODES).map(|node| Plain::at(&cluster, node)));
     leader.says("CONFIG SET maxmemory 100kb", "OK");

@@ -1,7 +1,7 @@
 //! One connection that carries the commands of many threads, to several shards.
 
 use super::{Plain, start};
-use crate::nodes::{Cluster, ask, is_arranged};
+use crate::nodes::{Cluster, ask, is_arranged, reported_figure};
 
 const PAIRS: usize = 50;
 /// Scripts that lose their processor for 5 ms end their entry, so entries are counted over several batches.
@@ -15,10 +15,7 @@ fn each(text: impl Fn(usize) -> String) -> String {
 
 /// The entries in the logs of all shards. INFO shows them a moment late, so it is asked until it stays the same.
 fn entries(cluster: &Cluster) -> u64 {
-    let offset = |node| {
-        let info = Plain(slotcast_testkit::client::connect(node)).ask("INFO replication");
-        info.split("master_repl_offset:").nth(1).unwrap().lines().next().unwrap().parse::<u64>().unwrap()
-    };
+    let offset = |port| reported_figure(port, "replication", "master_repl_offset") as u64;
     let mut before = None;
     loop {
         let sum = cluster.ports.iter().copied().map(offset).sum();

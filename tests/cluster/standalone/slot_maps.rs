@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use slotcast_testkit::client::connect;
 
 use super::{Plain, leader};
-use crate::nodes::{Cluster, ask, is_arranged};
+use crate::nodes::{Cluster, ask};
 
 fn at(cluster: &Cluster, node: usize) -> Plain {
     Plain(connect(cluster.ports[node]))
@@ -26,7 +26,7 @@ fn listed(cluster: &Cluster, masters: &[usize]) -> usize {
 fn a_node_that_leads_nothing_is_a_replica_and_an_empty_one_a_master() {
     let cluster = Cluster::of(4, "listed-replicas", &["--cluster-shards", "1"]);
     cluster.is_led_at_home();
-    cluster.eventually("all know each other", || cluster.ports.iter().all(|port| is_arranged(*port)));
+    cluster.is_arranged_everywhere();
     cluster.write(0..5);
     let id = |n: usize| at(&cluster, n).ask("CLUSTER MYID");
     let nodes = at(&cluster, 1).ask("CLUSTER NODES");
@@ -88,7 +88,7 @@ fn a_map_from_before_a_nodes_return_lists_all_keys_and_its_flush_is_refused() {
 fn a_flush_at_a_replica_that_has_stood_in_deletes_nothing() {
     let mut cluster = Cluster::start("stand-in", &["--cluster-shards", "1"]);
     cluster.is_led_at_home();
-    cluster.eventually("all know each other", || cluster.ports.iter().all(|port| is_arranged(*port)));
+    cluster.is_arranged_everywhere();
     cluster.write(0..5);
     cluster.kill(0);
     // Until the election each survivor has named the other.

@@ -9,7 +9,7 @@ use slotcast_testkit::client::connect;
 use slotcast_testkit::poll;
 use slotcast_testkit::ports::ports;
 
-use super::{OFFSET, Plain, start};
+use super::{OFFSET, Plain, planned, start};
 use crate::nodes::{Cluster, LIMIT, NODES, ask, is_arranged};
 
 /// Longer than any test waits, so that a stop which ends has not waited for its limit.
@@ -17,7 +17,7 @@ const LONG_LINGER: [&str; 2] = ["--shutdown-linger", "600"];
 
 fn settle(cluster: &Cluster) {
     cluster.is_led_at_home();
-    cluster.eventually("all nodes know each other", || cluster.ports.iter().all(|port| is_arranged(*port)));
+    cluster.is_arranged_everywhere();
 }
 
 /// Reads the first shard until its preferred leader redirects that.
@@ -131,11 +131,9 @@ fn tracking_clients_are_told_to_drop_everything_before_they_are_closed() {
 #[test]
 fn a_restart_shows_no_failure_and_the_sentinels_keep_their_new_master() {
     let sentinels = ports(NODES);
-    let mut cluster = Cluster::planned(NODES, "routine", &[]);
+    let mut cluster = planned(NODES, "routine", &[]);
     let run = |cluster: &mut Cluster, n: usize| {
-        let flags =
-            format!("--standalone-port {} --sentinel-port {}", cluster.ports[n] + OFFSET, sentinels[n]);
-        cluster.run_with(n, &Vec::from_iter(flags.split(' ')));
+        cluster.run_with(n, &["--sentinel-port", &sentinels[n].to_string()]);
     };
     for n in 0..NODES {
         run(&mut cluster, n);
@@ -175,11 +173,10 @@ fn a_restart_shows_no_failure_and_the_sentinels_keep_their_new_master() {
 #[test]
 fn a_client_that_loses_its_stopping_master_can_still_ask_that_nodes_sentinel() {
     let sentinel = ports(1)[0];
-    let mut cluster = Cluster::planned(NODES, "last-sentinel", &[]);
+    let mut cluster = planned(NODES, "last-sentinel", &[]);
     for n in 0..NODES {
         let own = if n == 0 { sentinel } else { 0 };
-        let flags = format!("--standalone-port {} --sentinel-port {own}", cluster.ports[n] + OFFSET);
-        cluster.run_with(n, &Vec::from_iter(flags.split(' ')));
+        cluster.run_with(n, &["--sentinel-port", &own.to_string()]);
     }
     cluster.serves();
     settle(&cluster);

@@ -6,12 +6,12 @@ use std::time::Duration;
 use slotcast_testkit::client::connect;
 
 use super::{OFFSET, Plain, start};
-use crate::nodes::{Cluster, NODES, ask, is_arranged};
+use crate::nodes::{Cluster, NODES, ask};
 
 fn one_shard(name: &str, flags: &[&str]) -> Cluster {
     let cluster = start(name, &[&["--cluster-shards", "1"], flags].concat());
     cluster.is_led_at_home();
-    cluster.eventually("all nodes know each other", || cluster.ports.iter().all(|port| is_arranged(*port)));
+    cluster.is_arranged_everywhere();
     cluster
 }
 

@@ -4,13 +4,13 @@ use slotcast_testkit::client::connect;
 use slotcast_testkit::ports::ports;
 
 use super::{OFFSET, Plain, start};
-use crate::nodes::{Cluster, NODES, is_arranged};
+use crate::nodes::{Cluster, NODES};
 
 fn at_each(cluster: &Cluster) -> [Plain; NODES] {
     std::array::from_fn(|node| Plain::at(cluster, node))
 }
 
-fn subscribed(mut client: Plain, channel: &str) -> Plain {
+pub(super) fn subscribed(mut client: Plain, channel: &str) -> Plain {
     client.says(&format!("SUBSCRIBE {channel}"), &format!("[subscribe {channel} 1]"));
     client
 }
@@ -99,7 +99,7 @@ fn invalidations_are_redirected_to_another_node(cluster: &Cluster) {
 #[test]
 fn messages_and_clients_are_those_of_all_nodes() {
     let mut cluster = start("together", &["--cluster-shards", "1"]);
-    cluster.eventually("all nodes know each other", || cluster.ports.iter().all(|port| is_arranged(*port)));
+    cluster.is_arranged_everywhere();
     messages_keep_their_order(&cluster);
     clients_are_found_on_every_node(&cluster);
     invalidations_are_redirected_to_another_node(&cluster);

@@ -1,11 +1,12 @@
 //! The nodes of one run: starting them, finding their roles, and watching their memory.
 
 use std::cell::{Cell, RefCell};
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+use slotcast_testkit::usage;
 use slotcast_wire::frame::Frame;
 use tokio::time::sleep;
 
@@ -69,19 +70,9 @@ impl Fleet {
             _ => REPLICAS + usize::from(setup.event == Event::Remove),
         };
         let node = |setup: &Setup, index: usize| {
-            let address = match site.network {
-                Some(_) => SocketAddr::new(network::address(index), site.port),
-                None => SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), site.port + index as u16),
-            };
-            let launch =
-                Launch { server: site.server.into(), flags: flags(setup, index, address), faketime: None };
-            let mut node = Node::new(
-                index + 1,
-                address,
-                folder,
-                site.network.map(|_| network::namespace(index)),
-                launch,
-            );
+            let launch = Launch { server: site.server.into(), flags: Vec::new(), faketime: None };
+            let mut node = Node::new(index, site.port, folder, site.network.is_some(), launch);
+            node.launch.flags = flags(setup, index, node.address);
             if setup.event.disk_fault().is_some() {
                 node.use_bad_disk();
             }
@@ -214,11 +205,7 @@ impl Fleet {
 
     /// Checks the peak memory of a node's process. That figure ends with the process.
     pub fn weigh(&self, index: usize) {
-        let status =
-            self.nodes[index].pid().map(|pid| std::fs::read_to_string(format!("/proc/{pid}/status")));
-        let Some(Ok(status)) = status else { return };
-        let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.strip_suffix("kB"));
-        let peak = line.and_then(|kb| kb.trim().parse::<usize>().ok()).unwrap_or(0) << 10;
+        let Some(peak) = self.nodes[index].pid().and_then(|pid| usage::memory(pid, "VmHWM")) else { return };
         let bound = MAX_RSS + self.scene.buffered.borrow()[index];
         self.peak.set(self.peak.get().max(peak));
         if peak > bound {

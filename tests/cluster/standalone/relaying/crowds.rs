@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use super::{RELAY, has_reply, with_a_relay};
 use crate::large::elections;
-use crate::nodes::{Cluster, ask};
+use crate::nodes::{Cluster, reported_figure};
 use crate::parking_cases::{ACROSS_SLOTS, IN_ONE_SLOT, waiters_take_no_threads};
 use crate::standalone::{OFFSET, Plain, leader};
 
@@ -27,11 +27,6 @@ fn runnable_threads(pid: u32) -> usize {
     threads
         .filter(|it| read_to_string(it.path().join("stat")).is_ok_and(|stat| stat.contains(") R ")))
         .count()
-}
-
-fn stalls(cluster: &Cluster, node: usize) -> String {
-    let stats = ask(cluster.ports[node], &["INFO", "stats"]).unwrap();
-    stats.lines().find(|line| line.starts_with("eventloop_stalls:")).unwrap().into()
 }
 
 /// Has all readers ask at a node, so far apart.
@@ -66,9 +61,10 @@ fn readers_that_all_get_their_locks_at_once_take_turns() {
     // A client holds the locks, and then an entry.
     for command in ["EXISTS", "DEL"] {
         holder.ask(&format!("MULTI; {command}{keys}{}", "; LCS 0 0 LEN".repeat(CALLS)));
-        let before = stalls(&cluster, leader);
+        let stalls = || reported_figure(cluster.ports[leader], "stats", "eventloop_stalls");
+        let before = stalls();
         holder.send("EXEC");
-        cluster.eventually("it holds the locks", || stalls(&cluster, leader) != before);
+        cluster.eventually("it holds the locks", || stalls() != before);
         few_compute_at_once(&cluster, (leader, leader), Duration::ZERO);
         assert_eq!(holder.next(), format!("[0{}]", format!(" {LENGTH}").repeat(CALLS)));
     }
