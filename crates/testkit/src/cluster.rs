@@ -259,11 +259,17 @@ impl Cluster {
         let running = self.ports.iter().zip(&self.nodes).filter(|(_, node)| node.is_some());
         let running: Vec<u16> = running.map(|(port, _)| *port).collect();
         let (begun, mut port) = (Instant::now(), running[0]);
+        let mut was_redirected = false;
         loop {
             let answer = ask(port, words);
             match answer.as_deref() {
                 Ok(moved) if moved.starts_with("-MOVED") => {
-                    port = moved.rsplit(':').next().unwrap().parse().unwrap()
+                    port = moved.rsplit(':').next().unwrap().parse().unwrap();
+                    // One redirect is routine. More mean that the nodes disagree, which takes time to pass.
+                    if !was_redirected {
+                        was_redirected = true;
+                        continue;
+                    }
                 }
                 Ok(answer) if !answer.starts_with('-') => return answer.to_owned(),
                 _ => port = running[(begun.elapsed().as_millis() / 50) as usize % running.len()],
