@@ -3,6 +3,7 @@
 import ctypes
 import os
 import resource
+import subprocess
 import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack, closing, suppress
@@ -13,7 +14,7 @@ from typing import Any
 import resp
 from benchmarks.delay import Delay
 from benchmarks.setup import Kind
-from clusters import MASTERS, SlotcastCluster, join_redis
+from clusters import MASTERS, STOP_S, SlotcastCluster, join_redis
 from launcher import Process, Server
 from loopback import OFFSETS, free_base_port
 from resp import ReplyError, fields
@@ -185,6 +186,13 @@ class Single(Target):
         server = stack.enter_context(Server(kind.binary, [*kind.flags(threads), *flags], port, prefix=pinned(cores)))
         super().__init__(kind.name, [server.port], [server])
         self.load_cores = EVERYWHERE if cores is EVERYWHERE else (1,)
+        if kind.is_peer:
+            stack.callback(self.shut_down)
+
+    def shut_down(self) -> None:
+        """A killed peer would leave the child that rewrites its append-only file running into the next measurement."""
+        with suppress(subprocess.TimeoutExpired):
+            self.servers[0].terminate(STOP_S)
 
 
 class Nodes(Target):
