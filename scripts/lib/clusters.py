@@ -44,6 +44,15 @@ def is_up(server):
     return fields(server.call("CLUSTER", "INFO"))["cluster_state"] == "ok"
 
 
+def is_healthy(server: Server) -> bool:
+    return server.call("CLUSTER", "HEALTH")[0] == "good"
+
+
+def leaders_at(server: Server) -> list[int]:
+    """The ports of the nodes that lead slots in this server's view, by their first slot."""
+    return list(dict.fromkeys(master[1] for _, _, master, *_ in sorted(server.call("CLUSTER", "SLOTS"))))
+
+
 def join_redis(servers, masters, ranges=None, hosts=None):
     """Makes a Redis Cluster of empty servers. The first are its masters, with these `ranges` of slots or else equal ones; the others
     become their replicas in turn. `hosts` says by port where the servers reach each other, if that is through a proxy."""
@@ -64,7 +73,7 @@ def join_redis(servers, masters, ranges=None, hosts=None):
     wait_until("the cluster is up", lambda: all(map(is_up, servers)))
 
 
-def route(servers, *words):
+def route(servers, *words, retried=("CLUSTERDOWN", "TRYAGAIN")):
     """Sends a command as a cluster client does: to the first server, and on to where MOVED points, if that is among the servers."""
     by_port = {server.port: server for server in servers}
     server = servers[0]
@@ -73,7 +82,7 @@ def route(servers, *words):
         try:
             return server.call(*words)
         except ReplyError as error:
-            if not str(error).startswith(("MOVED", "CLUSTERDOWN", "TRYAGAIN")) or time.monotonic() > deadline:
+            if not str(error).startswith(("MOVED", *retried)) or time.monotonic() > deadline:
                 raise
             if str(error).startswith("MOVED") and (port := int(str(error).rpartition(":")[2])) in by_port:
                 server = by_port[port]

@@ -128,15 +128,19 @@ class Server(Process):
     """One server, which is ready when it answers PING. Its files are in its `folder`, unless the flags have a `--dir`.
 
     With a `password` it requires that, and `call` sends it; `url` never has it. `prefix` is a command to run it under.
+    `further` names more ports to open: "standalone" gives `ports["standalone"]` to `--standalone-port`.
     """
 
     def __init__(self, program: str | Path, flags: Sequence[object] = (), port: int | None = None, password: str | None = None,
-                 env: Mapping[str, str] | None = None, *, host: str = HOST, prefix: Sequence[object] = (), **options: Any) -> None:
+                 env: Mapping[str, str] | None = None, *, host: str = HOST, prefix: Sequence[object] = (),
+                 further: Iterable[str] = (), **options: Any) -> None:
         self.host = host
         self.port = port or new_port()
+        self.ports = {name: new_port() for name in further}
         self.password = password
         self.url = f"redis://{host}:{self.port}"
         words = [*prefix, located(program), *flags, "--port", self.port, "--bind", host]
+        words += [word for name, own in self.ports.items() for word in (f"--{name}-port", own)]
         words += [] if "--dir" in flags else ["--dir", "."]
         words += ["--requirepass", password] if password else []
         super().__init__(f"{Path(program).name}-{self.port}", words, env, **options)

@@ -3,18 +3,17 @@
 import os
 import shutil
 import signal
-from contextlib import ExitStack
 
-from launcher import Process
-from loopback import free_base_port
-from resp import Connection, ReplyError
+from clusters import route
+from launcher import Process, Server
+from loopback import new_port
+from resp import Connection, ask
 from waiting import wait_until
 
 NODES = (1, 2, 3)
 # The node that is killed or frozen. It leads the first shard, the Sentinels name it, and the load balancer prefers it.
 VICTIM = 1
 PATIENCE_S = 120
-MAX_REDIRECTS = 5
 # New connections go to the first node that is ready, and by the weights of 0 to no other.
 # Existing ones are cut only when their node stops answering.
 BALANCER = """
@@ -40,56 +39,44 @@ listen standalone
 
 
 class Deployment:
-    """A subclass has `form`, `start`, `hand_over`, `is_healthy`, and HAProxy's checks `READY` and `ALIVE`."""
+    """A subclass has `form`, `port`, `hand_over`, `is_healthy`, and HAProxy's checks `READY` and `ALIVE`."""
 
     def __init__(self, scenario, folder):
         self.scenario = scenario
         self.folder = folder
         self.password = "table-password" if scenario.is_secure else ""
-        self.bases = {}
-        self.processes = {node: [] for node in (*NODES, "balancer")}
-
-    def port(self, name, node):
-        if name not in self.bases:
-            # A claimed range of ten ports has a free bus port for each, and room for three names.
-            taken = len(self.bases) % 3
-            self.bases[name] = list(self.bases.values())[-1] + len(NODES) if taken else free_base_port(9, offsets=())
-        return self.bases[name] + node - 1
+        self.balancer_port = new_port()
+        # Each node's processes, by name.
+        self.processes = {node: {} for node in (*NODES, "balancer")}
+        self.cluster = []
 
     def client_port(self, name, node):
         return self.port(f"tls-{name}" if self.scenario.is_secure else name, node)
 
     def client_ports(self, name):
-        return [self.port("balancer", 1)] if name == "standalone" else [self.client_port(name, node) for node in NODES]
-
-    def connect(self, port):
-        connection = Connection(port)
-        if self.password:
-            connection.call("AUTH", self.password)
-        return connection
-
-    def ask(self, name, node, *words):
-        port = self.port(name, node)
-        with Connection(port) if name == "sentinel" else self.connect(port) as connection:
-            return connection.call(*words)
+        return [self.balancer_port] if name == "standalone" else [self.client_port(name, node) for node in NODES]
 
     def named_master(self, sentinel):
-        address = self.ask("sentinel", sentinel, "SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster")
-        return address and int(address[1]) - self.port("standalone", 1) + 1
+        address = ask(self.port("sentinel", sentinel), "SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster")
+        return address and {self.port("standalone", node): node for node in NODES}[int(address[1])]
 
-    def launch(self, node, name, words):
-        self.processes[node].append(Process(name, words, log=self.folder / f"{name}.log", own_session=True))
+    def launch(self, node, name, program, flags, **options):
+        log = self.folder / f"{name}-{node}.log"
+        self.processes[node][name] = Server(program, flags, password=self.password, log=log, own_session=True, **options)
+        return self.processes[node][name]
+
+    def start(self, node):
+        for server in self.processes[node].values():
+            server.spawn()
 
     def send(self, node, which):
-        for server in self.processes[node]:
+        for server in self.processes[node].values():
             server.process.send_signal(which)
 
     def stop(self, node, which):
         self.send(node, which)
-        for server in self.processes[node]:
+        for server in self.processes[node].values():
             server.process.wait(PATIENCE_S)
-            server.close()
-        self.processes[node].clear()
 
     def wait_healthy(self):
         wait_until(f"{self.scenario.server} is healthy", self.is_healthy, PATIENCE_S)
@@ -105,35 +92,21 @@ class Deployment:
         ready = [f"server n{node} 127.0.0.1:{self.client_port('standalone', node)} check port {self.port(checked, node)}" for node in NODES]
         servers = [f"{server} weight 0 on-marked-down shutdown-sessions" for server in ready]
         servers += [f"use-server n{node} if {{ srv_is_up(ready/n{node}) }}" for node in NODES]
-        port = self.port("balancer", 1)
         lists = {"ready": self.READY, "alive": self.ALIVE, "ready_servers": ready, "servers": servers}
         file = self.folder / "haproxy.cfg"
-        file.write_text(BALANCER.format(port=port, **{name: "\n  ".join(lines) for name, lines in lists.items()}))
+        file.write_text(BALANCER.format(port=self.balancer_port, **{name: "\n  ".join(lines) for name, lines in lists.items()}))
         program = shutil.which("haproxy", path=f"{os.environ['PATH']}:/usr/sbin") or "haproxy"
-        self.launch("balancer", "haproxy", [program, "-db", "-f", file])
-        wait_until("HAProxy listens", lambda: Connection(port).close() is None, PATIENCE_S)
+        self.processes["balancer"]["haproxy"] = Process("haproxy", [program, "-db", "-f", file], log=file.with_suffix(".log"), own_session=True)
+        wait_until("HAProxy listens", lambda: Connection(self.balancer_port).close() is None, PATIENCE_S)
 
     def read_back(self, name, reads):
         """The values of keys that were written at such a port, without any client under test. `reads` has each key's command."""
-        port = self.port("cluster", VICTIM) if name == "cluster" else self.port("standalone", self.named_master(VICTIM))
-        connections = {}
-        values = {}
-        with ExitStack() as stack:
-            for key, words in reads.items():
-                for _ in range(MAX_REDIRECTS):
-                    if port not in connections:
-                        connections[port] = stack.enter_context(self.connect(port))
-                    try:
-                        values[key] = connections[port].call(*words) or ""
-                        break
-                    except ReplyError as error:
-                        if not str(error).startswith("MOVED"):
-                            raise
-                        port = int(str(error).rpartition(":")[2])
-                else:
-                    raise RuntimeError(f"no node serves {key}")
-        return values
+        if name == "cluster":
+            return {key: route(self.cluster, *words, retried=()) or "" for key, words in reads.items()}
+        with self.cluster[0].connect(port=self.port("standalone", self.named_master(VICTIM))) as master:
+            return {key: master.call(*words) or "" for key, words in reads.items()}
 
     def close(self):
-        for node in self.processes:
-            self.stop(node, signal.SIGKILL)
+        for processes in self.processes.values():
+            for process in processes.values():
+                process.close()

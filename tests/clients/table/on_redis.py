@@ -3,7 +3,7 @@ and one of the three servers that the Sentinels watch."""
 
 from functools import partial
 
-from clusters import SLOTS
+from clusters import is_up, join_redis
 from deployment import NODES, PATIENCE_S, VICTIM, Deployment
 from programs import binary
 from resp import fields
@@ -11,7 +11,7 @@ from waiting import wait_until
 
 # With the defaults, 15 s in a cluster and 30 s under Sentinel, Redis would lose every comparison by its timeouts alone.
 FAILURE_MS = 1500
-# The ports of each shard's members. Shard n begins with its master on node n.
+# The names of each shard's members. Shard n begins with its master on node n.
 SHARDS = ("cluster", "second-shard", "third-shard")
 SERVER = "appendonly yes\nsave ''\nrepl-diskless-sync-delay 0\nrepl-ping-replica-period 1\n"
 
@@ -25,38 +25,29 @@ class OnRedis(Deployment):
     def shards(self):
         return SHARDS[: self.scenario.shards]
 
-    def settings(self, node):
-        master = f"127.0.0.1 {self.port('standalone', VICTIM)}"
-        sentinel = [f"monitor mymaster {master} 2", f"down-after-milliseconds mymaster {FAILURE_MS}", "failover-timeout mymaster 5000"]
-        return {
-            **dict.fromkeys(self.shards, f"{SERVER}cluster-enabled yes\ncluster-node-timeout {FAILURE_MS}\ncluster-allow-replica-migration no\n"),
-            "standalone": SERVER + ("" if node == VICTIM else f"replicaof {master}\n"),
-            "sentinel": "".join(f"sentinel {line}\n" for line in sentinel),
-        }
+    def port(self, name, node):
+        return self.processes[node][name].port
 
-    def start(self, node):
-        for name, settings in self.settings(node).items():
-            file = self.folder / f"{name}-{node}/redis.conf"
-            # Redis keeps its role in this file.
-            if not file.exists():
-                file.parent.mkdir()
-                file.write_text(f"bind 127.0.0.1\nport {self.port(name, node)}\ndir {file.parent}\n{settings}")
-            self.launch(node, f"{name}-{node}", [binary("redis8"), file, *(["--sentinel"] if name == "sentinel" else [])])
+    def ask(self, name, node, *words):
+        return self.processes[node][name].call(*words)
 
-    def insist(self, name, node, *words):
-        """Redis refuses these commands until it has started, or heard enough of the other servers."""
-        wait_until(f"{name} {node} accepts {words}", partial(self.ask, name, node, *words), PATIENCE_S)
+    def add(self, node, name, settings, *flags):
+        # Redis keeps its role in this file.
+        file = self.folder / f"{name}-{node}.conf"
+        file.write_text(settings)
+        return self.launch(node, name, binary("redis8"), [file, *flags])
 
     def form(self):
-        for node in reversed(NODES):
-            self.start(node)
-        count = len(self.shards)
-        for master, shard in enumerate(self.shards, 1):
-            self.insist(shard, master, "CLUSTER", "ADDSLOTSRANGE", SLOTS * (master - 1) // count, SLOTS * master // count - 1)
-            for node in NODES:
-                self.insist(shard, node, "CLUSTER", "MEET", "127.0.0.1", self.port("cluster", VICTIM))
-            for node in set(NODES) - {master}:
-                self.insist(shard, node, "CLUSTER", "REPLICATE", self.ask(shard, master, "CLUSTER", "MYID"))
+        master = f"127.0.0.1 {self.add(VICTIM, 'standalone', SERVER).port}"
+        for node in set(NODES) - {VICTIM}:
+            self.add(node, "standalone", f"{SERVER}replicaof {master}\n")
+        member = f"{SERVER}cluster-enabled yes\ncluster-node-timeout {FAILURE_MS}\ncluster-allow-replica-migration no\n"
+        for turn in range(len(NODES)):
+            self.cluster += [self.add(NODES[(at + turn) % len(NODES)], shard, member) for at, shard in enumerate(self.shards)]
+        join_redis(self.cluster, len(self.shards))
+        sentinel = [f"monitor mymaster {master} 2", f"down-after-milliseconds mymaster {FAILURE_MS}", "failover-timeout mymaster 5000"]
+        for node in NODES:
+            self.add(node, "sentinel", "".join(f"sentinel {line}\n" for line in sentinel), "--sentinel")
         self.wait_healthy()
         self.start_balancer("standalone")
 
@@ -89,9 +80,8 @@ class OnRedis(Deployment):
             watched = fields(self.ask("sentinel", node, "INFO", "sentinel"))["master0"]
             if "status=ok" not in watched or "slaves=2,sentinels=3" not in watched:
                 return False
-            for shard in self.shards:
-                members = self.ask(shard, node, "CLUSTER", "NODES")
-                state = fields(self.ask(shard, node, "CLUSTER", "INFO"))["cluster_state"]
-                if state != "ok" or "fail" in members or members.count("slave") != 2 * len(self.shards):
-                    return False
+        for server in self.cluster:
+            members = server.call("CLUSTER", "NODES")
+            if not is_up(server) or "fail" in members or members.count("slave") != 2 * len(self.shards):
+                return False
         return all(map(self.is_replicated, (*self.shards, "standalone")))

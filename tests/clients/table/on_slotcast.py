@@ -1,7 +1,9 @@
 """Three slotcast nodes with their default timeouts and no replica port."""
 
 import certificates
+from clusters import is_healthy, leaders_at, seed_flags
 from deployment import NODES, VICTIM, Deployment
+from loopback import new_port
 from programs import binary
 
 
@@ -10,37 +12,28 @@ class OnSlotcast(Deployment):
     ALIVE = (*READY, "http-check expect status 200,503")
 
     def form(self):
+        ports = sorted(new_port() for _ in NODES)
+        flags = [*seed_flags(ports), "--cluster-shards", self.scenario.shards, "--notify-keyspace-scope", "cluster"]
+        further = ["standalone", "sentinel", "metrics"]
         if self.scenario.is_secure:
-            certificates.make(self.folder)
-        for node in NODES:
-            self.start(node)
+            further += ["tls", "tls-standalone", "tls-sentinel"]
+            flags += ["--tls-auth-clients", "no", *certificates.flags(certificates.make(self.folder))]
+        for node, port in zip(NODES, ports):
+            self.cluster.append(self.launch(node, "node", binary("slotcast"), flags, port=port, further=further, wait=False))
         self.wait_healthy()
         # The Sentinels keep the winner of the first election for as long as it serves.
         if (master := self.named_master(VICTIM)) != VICTIM:
             self.restart(master)
         self.start_balancer("metrics")
 
-    def start(self, node):
-        words = [binary("slotcast"), "--bind", "127.0.0.1", "--port", self.port("cluster", node), "--dir", self.folder / str(node)]
-        words += ["--cluster-enabled", "yes", "--cluster-shards", self.scenario.shards, "--notify-keyspace-scope", "cluster"]
-        words += ["--cluster-seeds", *(f"127.0.0.1:{self.port('cluster', seed)}" for seed in NODES)]
-        names = ["standalone", "sentinel", "metrics"]
-        if self.scenario.is_secure:
-            names += ["tls-standalone", "tls-sentinel"]
-            words += ["--tls-port", self.port("tls-cluster", node), "--tls-auth-clients", "no", *certificates.flags(self.folder)]
-            words += ["--requirepass", self.password]
-        for name in names:
-            words += [f"--{name}-port", self.port(name, node)]
-        self.launch(node, f"node-{node}", words)
+    def port(self, name, node):
+        server = self.cluster[node - 1]
+        return server.port if name == "cluster" else server.ports[name.removesuffix("-cluster")]
 
     def hand_over(self, node):
         """A node does that by itself on SIGTERM."""
 
     def is_healthy(self):
         """Every node says so, sees each shard led by its preferred node, and names a master."""
-        preferred = {self.port("cluster", node) for node in NODES[: self.scenario.shards]}
-        for node in NODES:
-            leaders = {slots[2][1] for slots in self.ask("cluster", node, "CLUSTER", "SLOTS")}
-            if leaders != preferred or "good" not in self.ask("cluster", node, "CLUSTER", "HEALTH") or not self.named_master(node):
-                return False
-        return True
+        preferred = [server.port for server in self.cluster[: self.scenario.shards]]
+        return all(leaders_at(server) == preferred and is_healthy(server) for server in self.cluster) and all(map(self.named_master, NODES))
