@@ -1,5 +1,6 @@
 """What a side holds, read by ordinary commands: a comparison that owes nothing to `--verify`."""
 
+from collections.abc import Callable
 from typing import Any
 
 from harness import Side, undisturbed
@@ -29,8 +30,8 @@ def contents(side: Side, db: int = 0) -> dict[str, tuple[str, Any, int]]:
     return found
 
 
-def assert_same(source: Side, target: Side, db: int = 0) -> None:
-    expected, found = contents(source, db), contents(target, db)
+def assert_same(source: Side, target: Side, db: int = 0, read: Callable[[Side, int], dict[Any, Any]] = contents) -> None:
+    expected, found = read(source, db), read(target, db)
     differing = sorted(key for key in expected | found if expected.get(key) != found.get(key))
-    shown = "".join(f"\n{key}: {expected.get(key)!s:.300} at the source, {found.get(key)!s:.300} at the target" for key in differing[:5])
-    assert not differing, f"{len(differing)} keys differ:{shown}"
+    shown = "".join(f"\n{key!r}\n  source: {expected.get(key)!s:.500}\n  target: {found.get(key)!s:.500}" for key in differing[:8])
+    assert not differing, f"{len(differing)} of {len(expected)} keys differ:{shown}"

@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from contents import READS
+from contents import READS, assert_same
 from harness import PATIENCE_S, Server, Side, SlotcastCluster, undisturbed
 from resp import Connection, ReplyError
 
@@ -69,7 +69,4 @@ def details(side: Side, db: int = 0) -> dict[bytes, Any]:
 
 
 def assert_same_details(source: Side, target: Side, db: int = 0) -> None:
-    expected, found = details(source, db), details(target, db)
-    differing = sorted(key for key in expected | found if expected.get(key) != found.get(key))
-    shown = "".join(f"\n{key!r}\n  source: {expected.get(key)!s:.500}\n  target: {found.get(key)!s:.500}" for key in differing[:8])
-    assert not differing, f"{len(differing)} of {len(expected)} keys differ:{shown}"
+    assert_same(source, target, db, details)

@@ -16,7 +16,7 @@ from collections.abc import Callable
 from typing import Any
 
 import launcher
-from clusters import SLOTS, is_up, join_redis, route, seed_flags
+from clusters import SLOTS, is_up, join_redis, leaders_at, route, seed_flags
 from launcher import Process
 from loopback import HOST, new_port
 from programs import SLOTCAST, binary
@@ -56,6 +56,17 @@ def replicated(master: Server, replica: Server) -> None:
     wait("the replica has the writes", lambda: int(replica.info("replication")["master_repl_offset"]) >= offset)
 
 
+class SentinelServer(Server):
+    """One Sentinel, which watches the master under this name."""
+
+    def __init__(self, master: Redis, name: str, quorum: int = 1, settings: dict[str, object] | None = None) -> None:
+        port = new_port()
+        lines = {"monitor": f"{HOST} {master.port} {quorum}", **(settings or {})}
+        file = master.folder / f"sentinel-{port}.conf"
+        file.write_text("".join(f"sentinel {setting} {name} {value}\n" for setting, value in lines.items()))
+        super().__init__(master.kind, [file, "--sentinel"], port)
+
+
 class Sentinel:
     """A `master`, its `replica`, and one `sentinel`, which `url` names. `call` asks the master."""
 
@@ -64,11 +75,9 @@ class Sentinel:
     def __init__(self, kind: str = "redis7", *flags: object, password: str | None = None) -> None:
         self.master = Redis(kind, *flags, password=password)
         self.replica = self.master.new_replica()
-        settings = {"monitor": f"{HOST} {self.master.port} 1", "down-after-milliseconds": 2000, "failover-timeout": 5000}
+        settings = {"down-after-milliseconds": 2000, "failover-timeout": 5000}
         settings |= {"auth-pass": password} if password else {}
-        file = self.master.folder / "sentinel.conf"
-        file.write_text("".join(f"sentinel {name} {self.NAME} {value}\n" for name, value in settings.items()))
-        self.sentinel = Server(kind, [file, "--sentinel"])
+        self.sentinel = SentinelServer(self.master, self.NAME, settings=settings)
         self.url, self.port = self.sentinel.url, self.sentinel.port
         wait("Sentinel knows the replica", lambda: any("ok" in known for known in self.sentinel.call("SENTINEL", "REPLICAS", self.NAME)))
 
@@ -112,7 +121,7 @@ class Cluster:
 
     def masters(self) -> list[Server]:
         """The nodes that lead slots, by their first slot."""
-        return list(dict.fromkeys(self.at(master[1]) for _, _, master, *_ in sorted(self.call("CLUSTER", "SLOTS"))))
+        return list(map(self.at, leaders_at(self.running()[0])))
 
     def call(self, *words: object) -> Any:
         return route(self.running(), *words)
@@ -157,16 +166,17 @@ class SlotcastCluster(Cluster):
     """Three nodes, each with one of `standalone_ports` too."""
 
     def __init__(self, *flags: object, shards: int = 3, password: str | None = None) -> None:
-        ports, self.standalone_ports = [new_port() for _ in range(3)], [new_port() for _ in range(3)]
+        ports = [new_port() for _ in range(3)]
         own = [*seed_flags(ports), "--cluster-shards", shards, *flags]
-        self.nodes = [Server("slotcast", [*own, "--standalone-port", s], port, password) for port, s in zip(ports, self.standalone_ports)]
+        self.nodes = [Server("slotcast", own, port, password, further=["standalone"]) for port in ports]
+        self.standalone_ports = [node.ports["standalone"] for node in self.nodes]
         self.wait_serving()
 
     def call(self, *words: object, db: int = 0) -> Any:
         if not db:
             return super().call(*words)
         node = self.running()[0]
-        return node.call(*words, db=db, port=self.standalone_ports[self.nodes.index(node)])
+        return node.call(*words, db=db, port=node.ports["standalone"])
 
 
 Side = Server | Sentinel | Cluster

@@ -7,8 +7,9 @@ import tempfile
 from pathlib import Path
 from typing import TypeVar
 
+from clusters import is_up, seed_flags
 from contents import assert_same
-from harness import HOST, PATIENCE_S, Server, Side, caught_up, follow, new_port, wait
+from harness import PATIENCE_S, Server, Side, caught_up, follow, new_port, wait
 
 S = TypeVar("S", bound=Side)
 
@@ -37,13 +38,13 @@ def shell(command: str) -> str:
 
 def cluster_of_one(*flags: object) -> Server:
     port = new_port()
-    node = Server("slotcast", ["--cluster-enabled", "yes", "--cluster-seeds", f"{HOST}:{port}", *flags], port)
+    node = Server("slotcast", [*seed_flags([port]), *flags], port)
     wait_serving(node)
     return node
 
 
 def wait_serving(node: Server) -> None:
-    wait("it serves", lambda: "cluster_state:ok" in node.call("CLUSTER", "INFO") and node.call("EXISTS", "none") == 0)
+    wait("it serves", lambda: is_up(node) and node.call("EXISTS", "none") == 0)
 
 
 def restart_with(node: Server, *flags: object) -> None:

@@ -2,8 +2,9 @@
 
 import re
 
-from harness import HOST, Redis, RedisCluster, Server, Slotcast, SlotcastCluster, caught_up, follow, new_port, slotcast, wait
+from harness import HOST, Redis, RedisCluster, Server, Slotcast, SlotcastCluster, caught_up, follow, slotcast
 from proxy import mock
+from remedies import cluster_of_one
 from resp import encode
 
 
@@ -122,9 +123,8 @@ def test_several_shards_take_one_database_and_no_writes_across_them() -> None:
 
 
 def test_a_cluster_needs_a_standalone_port_for_other_databases() -> None:
-    source, port = Redis(), new_port()
-    target = Server("slotcast", ["--cluster-enabled", "yes", "--cluster-shards", 1, "--cluster-seeds", f"{HOST}:{port}"], port)
-    wait("it serves", lambda: "cluster_state:ok" in target.call("CLUSTER", "INFO"))
+    source = Redis()
+    target = cluster_of_one("--cluster-shards", 1)
     source.call("SET", "a", 1, db=2)
     follow(source, target).ends(1, "only at a standalone-port")
 

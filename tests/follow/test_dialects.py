@@ -8,7 +8,8 @@ from typing import Any
 import pytest
 
 from details import pairs
-from harness import HOST, Redis, Server, Side, Slotcast, SlotcastCluster, follow, new_port, slotcast, wait
+from harness import Redis, SentinelServer, Server, Side, Slotcast, SlotcastCluster, follow, new_port, slotcast, wait
+from remedies import cluster_of_one
 from resp import Connection, ReplyError
 
 FUTURE_S = 4_102_444_800
@@ -122,19 +123,15 @@ def test_command_docs_name_valkeys_options() -> None:
 
 def test_sentinels_know_the_word_primary() -> None:
     master = Redis("valkey")
-    file = master.folder / "sentinel.conf"
-    file.write_text(f"sentinel monitor mymaster {HOST} {master.port} 1\n")
     ours = new_port()
-    own = new_port()
-    cluster = ["--cluster-enabled", "yes", "--cluster-seeds", f"{HOST}:{own}", "--cluster-copies", 1]
-    Server("slotcast", [*cluster, "--standalone-port", new_port(), "--sentinel-port", ours], own)
+    cluster_of_one("--cluster-copies", 1, "--standalone-port", new_port(), "--sentinel-port", ours)
 
     def master_address(port: int) -> Any:
         with Connection(port) as sentinel:
             return sentinel.call("SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster")
 
     wait("the node names a master", lambda: master_address(ours))
-    for port in (Server("valkey", [file, "--sentinel"]).port, ours):
+    for port in (SentinelServer(master, "mymaster").port, ours):
         with Connection(port) as sentinel:
             address = master_address(port)
             assert sentinel.call("SENTINEL", "GET-PRIMARY-ADDR-BY-NAME", "mymaster") == address

@@ -7,7 +7,7 @@ import tempfile
 from pathlib import Path
 
 import certificates
-from harness import HOST, Redis, Server, Slotcast, caught_up, follow, new_port, wait
+from harness import HOST, Redis, SentinelServer, Server, Slotcast, caught_up, follow, new_port, wait
 from programs import SLOTCAST
 
 
@@ -53,9 +53,7 @@ def test_sentinels_have_their_own_password_and_replace_each_other() -> None:
 def test_a_sentinel_need_not_know_the_masters_user() -> None:
     master, target = Redis("valkey"), Slotcast()
     master.call("ACL", "SETUSER", "mover", "on", ">secret", "+@all")
-    file = master.folder / "sentinel.conf"
-    file.write_text(f"sentinel monitor main {HOST} {master.port} 1\n")
-    sentinel = Server("valkey", [file, "--sentinel"])
+    sentinel = SentinelServer(master, "main")
     caught_up(master, target, follow(f"redis://mover:secret@{HOST}:{sentinel.port}", target))
     assert "user=mover" in master.call("CLIENT", "LIST", "TYPE", "replica")
 

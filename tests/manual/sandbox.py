@@ -13,12 +13,12 @@ import re
 import shlex
 import shutil
 import subprocess
-import time
 from pathlib import Path
 
 from blocks import Failure
 from machines import localize
 from ports import Ports
+from waiting import wait_until
 
 ROOT = Path(__file__).resolve().parents[2]
 BLOCK_TIMEOUT_S = 90
@@ -93,13 +93,12 @@ class Sandbox:
         self.send(
             "source {} < /dev/null >> {} 2>&1; : > {}".format(*(shlex.quote(str(p)) for p in (script, output, done)))
         )
-        deadline = time.monotonic() + BLOCK_TIMEOUT_S
-        while not done.exists():
-            if self.shell.poll() is not None:
-                raise Failure(f"the shell ended: {tail(output)}")
-            if time.monotonic() > deadline:
-                raise Failure(f"it did not end within {BLOCK_TIMEOUT_S} s: {tail(output)}")
-            time.sleep(0.02)
+        try:
+            wait_until("its end", lambda: done.exists() or self.shell.poll() is not None, BLOCK_TIMEOUT_S, pause=0.02)
+        except TimeoutError:
+            raise Failure(f"it did not end within {BLOCK_TIMEOUT_S} s: {tail(output)}") from None
+        if not done.exists():
+            raise Failure(f"the shell ended: {tail(output)}")
         if not expects_error and (error := ERROR_REPLY.search(output.read_text(errors="replace"))):
             raise Failure(f"it printed an error reply: {error[0]}")
         return output

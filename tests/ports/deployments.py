@@ -4,8 +4,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 
-from clusters import SlotcastCluster, join_redis
-from harness import HOST, Redis, Server, wait
+from clusters import SlotcastCluster, is_healthy, join_redis
+from harness import Redis, SentinelServer, Server, wait
 from probe import ask
 
 NAME = "mymaster"
@@ -77,7 +77,7 @@ class Deployment:
             host.end("death")
 
 
-class QuickSentinel(Server):
+class QuickSentinel(SentinelServer):
     """Discovers its peers quickly, and takes no freeze for a jump of its clock. A shorter PING-PERIOD would make it reject replicas."""
 
     def wait_ready(self) -> None:
@@ -89,12 +89,9 @@ class RedisSentinels(Deployment):
     def __init__(self) -> None:
         super().__init__()
         master = Redis("redis8")
-        # With a quorum above their number, Sentinels vote but begin no failover. So no vote is ever split.
-        settings = f"sentinel monitor {NAME} {HOST} {master.port} 4\nsentinel down-after-milliseconds {NAME} 1000\n"
         for redis in (master, master.new_replica(), master.new_replica()):
-            file = redis.folder / "sentinel.conf"
-            file.write_text(settings)
-            sentinel = QuickSentinel("redis8", [file, "--sentinel"])
+            # With a quorum above their number, Sentinels vote but begin no failover. So no vote is ever split.
+            sentinel = QuickSentinel(master, NAME, 4, {"down-after-milliseconds": 1000})
             self.hosts.append(Host([redis, sentinel], redis.port, redis.port, sentinel.port))
 
     def let_decide(self, host: Host) -> None:
@@ -123,7 +120,7 @@ class Nodes(Deployment):
             ports = {name: server.port + offset for name, offset in cluster.offsets.items()}
             master_port = ports.get("standalone-port", server.port)
             self.hosts.append(Host([server], master_port, ports.get("replica-port", server.port), ports.get("sentinel-port", 0)))
-        wait("the cluster is healthy", lambda: all(host.servers[0].call("CLUSTER", "HEALTH")[0] == "good" for host in self.hosts))
+        wait("the cluster is healthy", lambda: all(map(is_healthy, cluster.servers)))
         wait("the preferred node leads", lambda: all(self.listed_by(host) is self.hosts[0] for host in self.hosts))
         if sentinels:
             wait("the master is recorded", lambda: any("the Sentinels name" in host.servers[0].output() for host in self.hosts))

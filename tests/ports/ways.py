@@ -9,10 +9,11 @@ from typing import NamedTuple
 
 import certificates
 from bad_disk import BadDisk, restart_on_bad_disk
-from clusters import seed_flags
+from clusters import is_healthy, leaders_at, seed_flags
 from harness import Redis, Server, new_port, wait
 
 DEBUG = ["--enable-debug-command", "yes"]
+FURTHER_PORTS = ["standalone", "replica", "tls", "tls-standalone", "tls-replica"]
 
 
 class Way(NamedTuple):
@@ -42,19 +43,17 @@ class Cluster:
     def __init__(self, shards: int, first_version: int | None = None) -> None:
         self.shards = shards
         ports = sorted(new_port() for _ in range(4 if shards == 1 else 5))
-        self.standalone = [new_port() for _ in ports]
-        replica_ports = [new_port() for _ in ports]
-        # For each port, the one that serves the same with TLS.
-        self.tls = {port: new_port() for port in ports + self.standalone + replica_ports}
         flags = [*DEBUG, *seed_flags(ports[:3]), "--cluster-shards", shards, "--cluster-replace-after", 3600]
         flags += [*certificates.flags(certificate_folder()), "--tls-auth-clients", "no"]
         self.nodes = []
-        for port, standalone, replica in zip(ports, self.standalone, replica_ports):
-            own = ["--tls-port", self.tls[port], "--tls-standalone-port", self.tls[standalone], "--tls-replica-port", self.tls[replica]]
-            if shards > 1:
-                own += ["--cluster-region", "near" if port in ports[:3] else "far"]
+        for port in ports:
+            region = ["--cluster-region", "near" if port in ports[:3] else "far"] if shards > 1 else []
             env = {"SLOTCAST_VERSION": str(first_version)} if first_version and port == ports[0] else None
-            self.nodes.append(Server("slotcast", [*flags, *own, "--standalone-port", standalone, "--replica-port", replica], port, env=env))
+            self.nodes.append(Server("slotcast", [*flags, *region], port, env=env, further=FURTHER_PORTS))
+        self.standalone = [node.ports["standalone"] for node in self.nodes]
+        # For each port, the one that serves the same with TLS.
+        self.tls = {node.port: node.ports["tls"] for node in self.nodes}
+        self.tls |= {node.ports[name]: node.ports[f"tls-{name}"] for node in self.nodes for name in ("standalone", "replica")}
         self.settle()
         wait("the replicas are in their places", lambda: not any(node.call("CLUSTER", "ARRANGE") for node in self.nodes))
         first = min(held_shards(self.nodes[0]))
@@ -63,7 +62,7 @@ class Cluster:
         ways = [
             ("leader's port", 0, ports[0]),
             ("follower's port", 1, ports[1]),
-            ("replica port", 1, replica_ports[1]),
+            ("replica port", 1, self.nodes[1].ports["replica"]),
             ("standalone at the leader", 0, self.standalone[0]),
             ("standalone at a follower", 1, self.standalone[1]),
             ("standalone without a replica", empty, self.standalone[empty]),
@@ -75,12 +74,7 @@ class Cluster:
 
     def settle(self, leaders: list[Server] | None = None) -> None:
         ports = [node.port for node in leaders or self.nodes[: self.shards]]
-
-        def is_settled(node: Server) -> bool:
-            leading = dict.fromkeys(slots[2][1] for slots in sorted(node.call("CLUSTER", "SLOTS")))
-            return node.call("CLUSTER", "HEALTH")[0] == "good" and list(leading) == ports
-
-        wait(f"the cluster is healthy, and {ports} lead", lambda: all(map(is_settled, self.nodes)))
+        wait(f"the cluster is healthy, and {ports} lead", lambda: all(is_healthy(node) and leaders_at(node) == ports for node in self.nodes))
 
     def close(self) -> None:
         for server in self.servers():
