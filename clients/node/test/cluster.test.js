@@ -10,16 +10,12 @@ import { Redis } from "ioredis";
 import { NearCache } from "../src/cache.js";
 import { eventually, startCluster, startNode } from "./cluster.js";
 import { connect } from "./connect.js";
-import { PATIENT } from "./setup.js";
+import { bothDuring, PATIENT } from "./setup.js";
 
 let cluster;
-const open = [];
 
 /** A cache of an application of its own, and its client. */
-function start(options) {
-  open.push(connect(cluster.port, options));
-  return open.at(-1);
-}
+const start = (t, options) => bothDuring(t, connect(cluster.port, options));
 
 /** With a short `hardTimeoutMs` a read may run out of time on a busy machine. Any other failure is one. */
 function unlessLate(error) {
@@ -32,13 +28,7 @@ const warm = (cache, key) => eventually(() => cache.read(key).then(({ source }) 
 
 before(async () => (cluster = await startCluster()));
 afterEach(() => cluster.mend());
-after(async () => {
-  for (const { cache, client } of open) {
-    cache.close();
-    client.disconnect();
-  }
-  await cluster.stop();
-});
+after(() => cluster.stop());
 
 test("the manual's example prints what the manual shows", async () => {
   const page = readFileSync(new URL("../../../docs/near-cache.md", import.meta.url), "utf8");
@@ -52,11 +42,12 @@ test("the manual's example prints what the manual shows", async () => {
 });
 
 test("a write waits for its quorum where a plain SET is an early fill", async (t) => {
-  const { cache, client } = start();
+  // Hooks run in order, and this one needs the client.
+  t.after(() => all("config", "set", "fill-ack", "quorum", "maxmemory-policy", "noeviction"));
+  const { cache, client } = start(t);
   await client.exists("fill");
   const all = (...words) => Promise.all(client.nodes("master").map((node) => node.call(...words)));
   const fills = async () => (await all("info", "stats")).reduce((sum, stats) => sum + Number(/early_fills:(\d+)/.exec(stats)[1]), 0);
-  t.after(() => all("config", "set", "fill-ack", "quorum", "maxmemory-policy", "noeviction"));
   await all("config", "set", "fill-ack", "leader", "maxmemory-policy", "allkeys-lru");
   let count = 0;
   const before = await eventually(() => client.set(`{fill}${count++}`, "1", "PX", 60_000).then(fills), "a plain SET is one");
@@ -64,8 +55,8 @@ test("a write waits for its quorum where a plain SET is an early fill", async (t
   assert.equal(await fills(), before);
 });
 
-test("a value is kept, and goes when anybody changes it", async () => {
-  const { cache, client } = start();
+test("a value is kept, and goes when anybody changes it", async (t) => {
+  const { cache, client } = start(t);
   await cache.set("product:1", { name: "Lamp" });
   assert.deepEqual(await cache.get("product:1"), { name: "Lamp" });
   await warm(cache, "product:1");
@@ -78,8 +69,8 @@ test("a value is kept, and goes when anybody changes it", async () => {
   await eventually(async () => (await cache.get("product:1")) === 1, "it is known to be gone no longer");
 });
 
-test("who listens is told what has changed, when the cache knows it", async () => {
-  const { cache, client } = start();
+test("who listens is told what has changed, when the cache knows it", async (t) => {
+  const { cache, client } = start(t);
   const [seen, dropped] = [[], []];
   cache.on("dropped", (slots) => dropped.push(...slots));
   await cache.get("told:1");
@@ -90,8 +81,8 @@ test("who listens is told what has changed, when the cache knows it", async () =
   await eventually(() => seen.includes(1), "the change is told");
 });
 
-test("when its client is closed the cache serves what it has, and promises nothing", async () => {
-  const { cache, client } = start({ maxStalenessMs: 300_000 });
+test("when its client is closed the cache serves what it has, and promises nothing", async (t) => {
+  const { cache, client } = start(t, { maxStalenessMs: 300_000 });
   await cache.set("closed", 1);
   await warm(cache, "closed");
   client.disconnect();
@@ -104,8 +95,8 @@ test("when its client is closed the cache serves what it has, and promises nothi
   await eventually(async () => (await cache.set("closed", 4).catch(() => {})) === "now", "it goes on with the client");
 });
 
-test("one's own writes are read at once", async () => {
-  const { cache } = start();
+test("one's own writes are read at once", async (t) => {
+  const { cache } = start(t);
   for (let n = 0; n < 200; n++) {
     const early = cache.get("own");
     await cache.set("own", n);
@@ -116,8 +107,8 @@ test("one's own writes are read at once", async () => {
   assert.equal(await cache.get("own"), undefined);
 });
 
-test("50 readers in each of 4 applications cause one load", async () => {
-  const caches = Array.from({ length: 4 }, () => start().cache);
+test("50 readers in each of 4 applications cause one load", async (t) => {
+  const caches = Array.from({ length: 4 }, () => start(t).cache);
   let loads = 0;
   const load = async () => {
     loads++;
@@ -130,8 +121,8 @@ test("50 readers in each of 4 applications cause one load", async () => {
   assert.equal(await caches[0].get("popular"), "loaded");
 });
 
-test("that a loader finds nothing is remembered, that it fails is not", async () => {
-  const { cache } = start();
+test("that a loader finds nothing is remembered, that it fails is not", async (t) => {
+  const { cache } = start(t);
   let loads = 0;
   const load = async () => void loads++;
   assert.equal(await cache.getOrLoad("nothing", load), null);
@@ -142,8 +133,8 @@ test("that a loader finds nothing is remembered, that it fails is not", async ()
   assert.equal(await cache.getOrLoad("failing", async () => 1), 1);
 });
 
-test("who listens is told of each load, and why it has failed", async () => {
-  const { cache } = start();
+test("who listens is told of each load, and why it has failed", async (t) => {
+  const { cache } = start(t);
   const told = [];
   cache.on("loaded", (key, error) => told.push([key, error?.message]));
   await assert.rejects(cache.getOrLoad("told:2", () => Promise.reject(new Error("no database"))));
@@ -152,9 +143,9 @@ test("who listens is told of each load, and why it has failed", async () => {
   assert.deepEqual(told, [["told:2", "no database"], ["told:2", undefined]]);
 });
 
-test("a slow loader doesn't put an old value back", async () => {
-  const { cache } = start();
-  const other = start().cache;
+test("a slow loader doesn't put an old value back", async (t) => {
+  const { cache } = start(t);
+  const other = start(t).cache;
   let isLoading = false;
   const slow = cache.getOrLoad("price", async () => {
     isLoading = true;
@@ -168,8 +159,8 @@ test("a slow loader doesn't put an old value back", async () => {
   assert.equal(await cache.getOrLoad("price", async () => "new"), "new");
 });
 
-test("whoever changes a key while it is loaded, nothing old comes back", async () => {
-  const { cache, client } = start();
+test("whoever changes a key while it is loaded, nothing old comes back", async (t) => {
+  const { cache, client } = start(t);
   const changes = {
     deleted: (key) => client.del(key),
     "written and expired": async (key) => {
@@ -190,8 +181,8 @@ test("whoever changes a key while it is loaded, nothing old comes back", async (
   assert.equal(await client.get("foreign"), '"new"');
 });
 
-test("a last value stands in for a loader that fails, unless it was deleted", async () => {
-  const { cache, client } = start({ staleForMs: 60_000 });
+test("a last value stands in for a loader that fails, unless it was deleted", async (t) => {
+  const { cache, client } = start(t, { staleForMs: 60_000 });
   await cache.set("lasting", 1);
   await warm(cache, "lasting");
   await cache.set("lasting", 1, { ttlMs: 2_000 });
@@ -222,9 +213,9 @@ test("a single node will do", async () => {
   await node.stop();
 });
 
-test("what can't be written is written later, or left to the source", async () => {
-  const { cache, client } = start({ maxStalenessMs: 300, staleForMs: 60_000, hardTimeoutMs: 500 });
-  const other = start({ maxStalenessMs: 300, staleForMs: 60_000, hardTimeoutMs: 500 }).cache;
+test("what can't be written is written later, or left to the source", async (t) => {
+  const { cache, client } = start(t, { maxStalenessMs: 300, staleForMs: 60_000, hardTimeoutMs: 500 });
+  const other = start(t, { maxStalenessMs: 300, staleForMs: 60_000, hardTimeoutMs: 500 }).cache;
   for (const key of ["kept", "gone", "both"]) {
     await client.set(key, '"first"'); // which may take longer than the caches wait
     await warm(cache, key);
@@ -252,8 +243,8 @@ test("what can't be written is written later, or left to the source", async () =
   }
 });
 
-test("a node that hangs for good keeps nothing back", async () => {
-  const { cache } = start({ hardTimeoutMs: 1_000 });
+test("a node that hangs for good keeps nothing back", async (t) => {
+  const { cache } = start(t, { hardTimeoutMs: 1_000 });
   const keys = Array.from({ length: 12 }, (_, n) => `hanging:${n}`);
   for (const key of keys) await cache.set(key, 1);
   await cluster.allLead();
@@ -265,8 +256,8 @@ test("a node that hangs for good keeps nothing back", async () => {
   await cluster.run("resume", 2);
 });
 
-test("a value that the cluster has no room for takes the old one with it", async () => {
-  const { cache, client } = start({ hardTimeoutMs: 1_000 });
+test("a value that the cluster has no room for takes the old one with it", async (t) => {
+  const { cache, client } = start(t, { hardTimeoutMs: 1_000 });
   await cache.set("full", "old");
   await warm(cache, "full");
   await cluster.limit(1);
@@ -284,8 +275,8 @@ function lose(client, method) {
   return () => delete client[method];
 }
 
-test("when the write behind one that waits is refused, the old value goes too", async () => {
-  const { cache, client } = start();
+test("when the write behind one that waits is refused, the old value goes too", async (t) => {
+  const { cache, client } = start(t);
   lose(client, "eval"); // so writes are fenced by versions
   await cache.set("refused", "old");
   await warm(cache, "refused"); // so that the log of its shard is known
@@ -300,8 +291,8 @@ test("when the write behind one that waits is refused, the old value goes too", 
   await cluster.limit(0);
 });
 
-test("a removal that arrives when nobody waits for it any more leaves what is newer", async () => {
-  const { cache, client } = start({ hardTimeoutMs: 2_000 });
+test("a removal that arrives when nobody waits for it any more leaves what is newer", async (t) => {
+  const { cache, client } = start(t, { hardTimeoutMs: 2_000 });
   lose(client, "eval");
   await cache.set("late", "old");
   await warm(cache, "late");
@@ -324,8 +315,8 @@ test("a removal that arrives when nobody waits for it any more leaves what is ne
   assert.equal(await client.get("late"), '"new"');
 });
 
-test("S16 after a node is killed only what has changed is read again", async () => {
-  const { cache, client } = start({ maxStalenessMs: 60_000 }); // however long it takes to find the new leader
+test("S16 after a node is killed only what has changed is read again", async (t) => {
+  const { cache, client } = start(t, { maxStalenessMs: 60_000 }); // however long it takes to find the new leader
   const keys = Array.from({ length: 300 }, (_, n) => `kept:${n}`);
   await Promise.all(keys.map((key) => client.set(key, "1")));
   for (const key of keys) await warm(cache, key);
@@ -341,8 +332,8 @@ test("S16 after a node is killed only what has changed is read again", async () 
   assert.deepEqual({ reads: reads - before.cluster, flushes }, { reads: changed.length, flushes: 0 });
 });
 
-test("while the cluster is away the last values are served at once", async () => {
-  const { cache } = start({ maxStalenessMs: 300, staleForMs: 60_000, softTimeoutMs: 1_000, hardTimeoutMs: 1_000 });
+test("while the cluster is away the last values are served at once", async (t) => {
+  const { cache } = start(t, { maxStalenessMs: 300, staleForMs: 60_000, softTimeoutMs: 1_000, hardTimeoutMs: 1_000 });
   await cache.set("lasting", 1);
   await warm(cache, "lasting");
   for (const node of [1, 3]) await cluster.run("kill", node);

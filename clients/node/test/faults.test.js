@@ -4,9 +4,8 @@ import assert from "node:assert/strict";
 import { after, afterEach, before, test } from "node:test";
 import calculateSlot from "cluster-key-slot";
 import { Cluster, Redis } from "ioredis";
-import { NearCache } from "../src/cache.js";
 import { eventually, startCluster, startLine, startNode } from "./cluster.js";
-import { during } from "./setup.js";
+import { defaultCacheOver, during } from "./setup.js";
 
 const KEYS = Array.from({ length: 40 }, (_, n) => `key:${n}`);
 const LOGIN = { username: "shop", password: "secret" };
@@ -31,11 +30,7 @@ before(async () => {
 afterEach(() => cluster.mend());
 after(() => cluster.stop());
 
-function cacheOver(t, client, options) {
-  const cache = new NearCache(during(t, client), options);
-  t.after(() => cache.close());
-  return cache;
-}
+const cacheOver = (t, client, options) => defaultCacheOver(t, during(t, client), options);
 
 function inCluster(t, options, login = LOGIN) {
   const client = new Cluster([{ host: "127.0.0.1", port: cluster.securePort }], { redisOptions: { ...login, tls: cluster.tls } });

@@ -21,10 +21,19 @@ export function during(t, client) {
 
 export const clientAt = (t, port, options) => during(t, new Redis(port, "127.0.0.1", { retryStrategy: () => 20, ...options }));
 
-export function cacheOver(t, client, options) {
-  const cache = new NearCache(client, { ...PATIENT, ...options });
+/** With the package's default timeouts. */
+export function defaultCacheOver(t, client, options) {
+  const cache = new NearCache(client, options);
   closeAfter(t, () => cache.close());
   return cache;
+}
+
+export const cacheOver = (t, client, options) => defaultCacheOver(t, client, { ...PATIENT, ...options });
+
+/** Closes a cache and then its client, without waiting for either. */
+export function bothDuring(t, { cache, client }) {
+  closeAfter(t, () => void cache.close());
+  return { cache, client: during(t, client) };
 }
 
 /** A cache behind a line of its own. `cut` resolves when its client knows. */

@@ -4,25 +4,16 @@ import { after, afterEach, before, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { eventually, startCluster } from "./cluster.js";
 import { connect } from "./connect.js";
+import { bothDuring } from "./setup.js";
 
 let cluster;
-const open = [];
 
 /** A cache of an application of its own, and its client. */
-function start(options) {
-  open.push(connect(cluster.port, { softTimeoutMs: 5_000, ...options })); // the machine may be busy
-  return open.at(-1);
-}
+const start = (t, options) => bothDuring(t, connect(cluster.port, { softTimeoutMs: 5_000, ...options })); // the machine may be busy
 
 before(async () => (cluster = await startCluster()));
 afterEach(() => cluster.mend());
-after(async () => {
-  for (const { cache, client } of open) {
-    cache.close();
-    client.disconnect();
-  }
-  await cluster.stop();
-});
+after(() => cluster.stop());
 
 /** What a worker brings things to; it doesn't take any portion with a key named `unwanted`. */
 class Source {
@@ -44,8 +35,8 @@ class Source {
 
 const unasked = () => assert.fail("the source has an old value");
 
-test("what is written through is in the source first, and never older than there", async () => {
-  const [{ cache }, { cache: other }] = [start(), start()];
+test("what is written through is in the source first, and never older than there", async (t) => {
+  const [{ cache }, { cache: other }] = [start(t), start(t)];
   const source = new Map();
   const write = (from, value, ms = 0) =>
     from.writeThrough("k", value, async () => {
@@ -71,8 +62,8 @@ test("what is written through is in the source first, and never older than there
   assert.equal(await cache.getOrLoad("k", load), "four", "nobody knows what the source has done, so it is asked");
 });
 
-test("what is written behind reaches the source, whoever dies", async () => {
-  const [{ cache, client }, { cache: other }] = [start(), start()];
+test("what is written behind reaches the source, whoever dies", async (t) => {
+  const [{ cache, client }, { cache: other }] = [start(t), start(t)];
   const [views, elsewhere] = [cache, other].map((each) => each.writeBehind("views"));
   const source = new Source();
   source.values.set("7", -1).set("gone", -1);
@@ -85,7 +76,7 @@ test("what is written behind reaches the source, whoever dies", async () => {
   assert.equal(await elsewhere.getOrLoad("7", unasked), 9);
   assert.equal(await elsewhere.getOrLoad("gone", unasked), null);
   // A worker that dies with a portion in hand: another one goes on when its time is over.
-  const dying = start();
+  const dying = start(t);
   let isHeld = false;
   const never = () => new Promise(() => (isHeld = true));
   dying.cache.writeBehind("views").run(never);
@@ -114,8 +105,8 @@ test("what is written behind reaches the source, whoever dies", async () => {
 });
 
 /** Has a worker store a value while another one stores what came after it; none: a removal. */
-async function overtake(name, newer) {
-  const { cache, client } = start({ ttlMs: 50, absentTtlMs: 50 });
+async function overtake(t, name, newer) {
+  const { cache, client } = start(t, { ttlMs: 50, absentTtlMs: 50 });
   const [visits, source] = [cache.writeBehind(name), new Source()];
   const queue = visits.key("k").slice(0, -2);
   let release;
@@ -141,12 +132,12 @@ async function overtake(name, newer) {
   await worker;
 }
 
-test("a worker that was away while another one stored something newer has that stored again", () => overtake("visits", "new"));
+test("a worker that was away while another one stored something newer has that stored again", (t) => overtake(t, "visits", "new"));
 
-test("a worker that was away while a record was removed doesn't bring it back", () => overtake("removed", undefined));
+test("a worker that was away while a record was removed doesn't bring it back", (t) => overtake(t, "removed", undefined));
 
-test("a write that the cluster refuses leaves what waits for the source", async () => {
-  const { cache, client } = start();
+test("a write that the cluster refuses leaves what waits for the source", async (t) => {
+  const { cache, client } = start(t);
   const [refused, source] = [cache.writeBehind("refused"), new Source()];
   await refused.set("k", "one");
   await cluster.limit(1);
@@ -159,8 +150,8 @@ test("a write that the cluster refuses leaves what waits for the source", async 
   await worker;
 });
 
-test("when too much waits for the source the writer is told", async () => {
-  const { cache, client } = start();
+test("when too much waits for the source the writer is told", async (t) => {
+  const { cache, client } = start(t);
   const full = cache.writeBehind("full");
   const queue = full.key("a").slice(0, -2);
   await client.hset(queue, Object.fromEntries(Array.from({ length: 9_999 }, (_, n) => [`other:${n}`, "0"])));

@@ -4,16 +4,14 @@ import { after, before, test } from "node:test";
 import { Redis } from "ioredis";
 import { NearCache } from "../src/cache.js";
 import { eventually, startNode } from "./cluster.js";
+import { bothDuring } from "./setup.js";
 
 let node;
 let plain;
-const open = [];
 
-function start(options) {
-  const client = new Redis(node.port, "127.0.0.1", options).on("error", () => {});
-  const cache = new NearCache(client);
-  open.push({ cache, client });
-  return cache;
+function start(t, options) {
+  const client = new Redis(node.port, "127.0.0.1", options);
+  return bothDuring(t, { client, cache: new NearCache(client) }).cache;
 }
 
 /** Runs a worker; gives the pairs that it has stored. */
@@ -31,16 +29,12 @@ before(async () => {
   await plain.ping();
 });
 after(async () => {
-  for (const { cache, client } of open) {
-    cache.close();
-    client.disconnect();
-  }
   plain.disconnect();
   await node.stop();
 });
 
-test("a client with stringNumbers is told of a full queue, and keeps off another worker's", async () => {
-  const cache = start({ stringNumbers: true });
+test("a client with stringNumbers is told of a full queue, and keeps off another worker's", async (t) => {
+  const cache = start(t, { stringNumbers: true });
   const [full, held] = [cache.writeBehind("full"), cache.writeBehind("held")];
   await plain.hset(queueOf(full, "42"), Object.fromEntries(Array.from({ length: 10_000 }, (_, n) => [`waits${n}`, "1"])));
   await assert.rejects(full.set("42", 7), { code: "FULL" });
@@ -52,16 +46,16 @@ test("a client with stringNumbers is told of a full queue, and keeps off another
   assert.deepEqual(stored, [["a", 2]]);
 });
 
-test("a queue that takes its share of the memory is full", async () => {
-  const behind = start().writeBehind("large");
+test("a queue that takes its share of the memory is full", async (t) => {
+  const behind = start(t).writeBehind("large");
   await plain.config("SET", "maxmemory", "8mb", "maxmemory-policy", "allkeys-lru");
   await behind.set("{one}1", "x".repeat(300_000));
   await assert.rejects(behind.set("{one}2", "x"), { code: "FULL" });
   await plain.config("SET", "maxmemory", "0");
 });
 
-test("what a store throws is an error of the cache, and the value is stored later", async () => {
-  const cache = start();
+test("what a store throws is an error of the cache, and the value is stored later", async (t) => {
+  const cache = start(t);
   const [errors, stored, down] = [[], [], new Error("the database is away")];
   cache.on("error", (error) => errors.push(error));
   const behind = cache.writeBehind("throws");
@@ -74,8 +68,8 @@ test("what a store throws is an error of the cache, and the value is stored late
   assert.deepEqual([errors[0].cause, stored], [down, [["k", 1]]]);
 });
 
-test("keys are their bytes, behind the client's keyPrefix", async () => {
-  const behind = start({ keyPrefix: "app:" }).writeBehind("bytes");
+test("keys are their bytes, behind the client's keyPrefix", async (t) => {
+  const behind = start(t, { keyPrefix: "app:" }).writeBehind("bytes");
   const [one, other] = [Buffer.from([0xff, 1]), Buffer.from([0xfe, 1])];
   await Promise.all([behind.set(one, 1), behind.set(other, 2), behind.set(Buffer.from("é"), 3), behind.set("\ud800", 4)]);
   const inCluster = Buffer.concat([Buffer.from("app:"), behind.key(one)]);
