@@ -9,17 +9,18 @@ from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
+from clusters import ROOT, TARGET
 from conda_servers import REDIS_8, install_server
 from valkey import find_valkey
 
-ROOT = Path(__file__).resolve().parents[2]
-TARGET = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")).resolve()
 ENVIRONMENT = TARGET / "pytest"
 PYTHON = ENVIRONMENT / "bin/python"
 REDIS_RS = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "tests/clients/redis-rs/target")).resolve() / "debug/slotcast-redis-rs"
 INSTALL_S = 1800
 # A JVM that compiles cheaply and collects on one thread leaves the cores to the nodes.
 JVM = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xms256m", "-Xmn64m", "-XX:MetaspaceSize=256m"]
+# Verifying the libraries' bytecode at each start checks nothing of ours.
+JVM += ["-XX:+UnlockDiagnosticVMOptions", "-XX:-BytecodeVerificationRemote"]
 
 Need = Callable[[], object]
 
