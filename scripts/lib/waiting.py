@@ -19,6 +19,8 @@ def wait_until(what: str, condition: Callable[[], T], timeout: float = PATIENCE_
     """Returns the condition's first true value, or raises TimeoutError. A `tolerated` exception counts as false."""
     deadline = time.monotonic() + timeout
     last = ""
+    # Many conditions hold after one round of replication, so the first pauses are shorter.
+    next_pause = pause / 8
     while time.monotonic() < deadline:
         try:
             if result := condition():
@@ -26,5 +28,6 @@ def wait_until(what: str, condition: Callable[[], T], timeout: float = PATIENCE_
             last = ""
         except tolerated as error:
             last = f" (last: {error})"
-        time.sleep(pause)
+        time.sleep(next_pause)
+        next_pause = min(2 * next_pause, pause)
     raise TimeoutError(f"waited {timeout} s for: {what}{last}")
