@@ -101,7 +101,10 @@ def all_nodes_killed(trial):
     for node in NODES:
         trial.cluster.kill(node)
     time.sleep(BOUND)
-    trial.cluster.start()
+    for server in trial.cluster.servers:
+        server.spawn()
+    for node in NODES:
+        trial.cluster.wait_writable(node)
     trial.kept = []
 
 
