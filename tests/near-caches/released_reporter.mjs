@@ -1,4 +1,4 @@
-// A reporter for node:test that prints each test's outcome as a line of JSON, for ./released.
+// A reporter for node:test that prints each test's outcome as a line of JSON, for test_released.py.
 
 /** @param {AsyncIterable<any>} events */
 export default async function* outcomes(events) {

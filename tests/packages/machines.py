@@ -1,6 +1,6 @@
 """Machines for a test: each a temporary root folder and a network namespace, joined by a bridge that leads nowhere else.
 
-A machine sees this system's /usr and /etc through overlays, and no checkout. What it writes stays in memory. `run` gives each test
+A machine sees this system's /usr and /etc through overlays, and no checkout. What it writes stays in memory. Each test has
 mount, network and process namespaces of its own, so all of it ends with the test.
 """
 
