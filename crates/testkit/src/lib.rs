@@ -5,6 +5,7 @@ pub mod availability;
 pub mod bad_disk;
 pub mod client;
 pub mod cluster;
+pub mod faketime;
 pub mod golden;
 pub mod node;
 pub mod poll;

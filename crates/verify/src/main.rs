@@ -207,7 +207,8 @@ async fn verify_nodes(flags: &Flags, seed: u64) -> Result<bool, String> {
     let kinds = kinds(flags);
     let names: Vec<&str> = kinds.iter().map(|kind| kind.name()).collect();
     println!("seed {seed}, {} minutes of {}", flags.minutes, names.join(", "));
-    let faketime = faketime().filter(|_| kinds.iter().any(|kind| kind.sets_a_clock()));
+    let faketime =
+        slotcast_testkit::faketime::library().filter(|_| kinds.iter().any(|kind| kind.sets_a_clock()));
     let mut cluster = cluster(flags, flags.nodes, Vec::new(), faketime).await?;
     if kinds.iter().any(|kind| kind.uses_bad_disks()) {
         for node in &mut cluster.nodes {
@@ -365,7 +366,7 @@ fn kinds(flags: &Flags) -> Vec<Kind> {
         let outages = possible.extract_if(.., |kind| *kind == Kind::PowerAll).collect();
         skip(outages, "only with --durability quorum-fsync does anything outlast that");
     }
-    if faketime().is_none() {
+    if slotcast_testkit::faketime::library().is_none() {
         let jumps = possible.extract_if(.., |kind| kind.sets_a_clock()).collect();
         skip(jumps, "libfaketime is not installed (Debian: faketime)");
     }
@@ -409,13 +410,6 @@ async fn cluster(
     }
     let launch = Launch { server: flags.server.clone(), flags: words, faketime };
     Cluster::new(nodes, flags.port, &flags.dir, launch, flags.namespaces, flags.disks).await
-}
-
-/// The library that fakes a process's clock, in its build for processes with threads.
-fn faketime() -> Option<PathBuf> {
-    let folders = ["/usr/lib/x86_64-linux-gnu", "/usr/lib/aarch64-linux-gnu", "/usr/lib64", "/usr/lib"];
-    let library = |folder: &str| Path::new(folder).join("faketime/libfaketimeMT.so.1");
-    folders.into_iter().map(library).find(|library| library.exists())
 }
 
 fn make_folder(folder: &Path) -> Result<(), String> {

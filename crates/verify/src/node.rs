@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::Signal;
 use slotcast_testkit::availability::Ports;
 use slotcast_testkit::bad_disk::{self, BadDisk};
+use slotcast_testkit::faketime::WALL_CLOCK_ONLY;
 use slotcast_testkit::proxy::loopback;
 use slotcast_testkit::server::Server;
 use tokio::time::sleep;
@@ -22,8 +23,8 @@ use crate::network::{self, cache_address, enter, other_address};
 pub const STOP: Duration = Duration::from_secs(30);
 /// Within this a process sees that its clock was set.
 pub const CLOCK_NOTICED: Duration = Duration::from_millis(1_100);
-/// How libfaketime is to work: it reads its file once a second, and fakes the wall clock alone.
-const FAKETIME: [&str; 3] = ["FAKETIME_CACHE_DURATION=0", "FAKETIME_DONT_FAKE_MONOTONIC=1", "NO_FAKE_STAT=1"];
+/// libfaketime reads its file once a second, and leaves the times of files alone.
+const FAKETIME: [&str; 2] = ["FAKETIME_CACHE_DURATION=0", "NO_FAKE_STAT=1"];
 /// Where the kernel tells the id of the machine's boot.
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 /// Between two looks at a process.
@@ -202,7 +203,8 @@ impl Node {
             }
             // The last LD_PRELOAD counts, so it names both libraries.
             let other = if self.bad_disk.is_some() { bad_disk::LIBRARY } else { "" };
-            command.args(FAKETIME).arg(format!("LD_PRELOAD={} {other}", faketime.display()));
+            command.args(FAKETIME).args(WALL_CLOCK_ONLY);
+            command.arg(format!("LD_PRELOAD={} {other}", faketime.display()));
             command.arg(format!("FAKETIME_TIMESTAMP_FILE={}", self.clock().display()));
         }
         command.arg(&self.launch.server).args(&self.launch.flags);

@@ -1,10 +1,10 @@
 //! Machines whose clocks are wrong, by libfaketime.
 
 use std::ops::Range;
-use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use slotcast_testkit::client::exchange;
+use slotcast_testkit::faketime;
 use slotcast_testkit::ports::next_port;
 
 use super::{TAGS, health_says, leads, said, until};
@@ -27,11 +27,7 @@ fn is_about(seconds: i64, wanted: i64) -> bool {
 
 /// Nodes, yet to be run, whose clocks can be set. One alone is no cluster.
 fn planned(nodes: usize, name: &str) -> Cluster {
-    // Not by asking the program faketime: it fails if a killed process with its id has left a semaphore behind.
-    let folders = ["/usr/lib/x86_64-linux-gnu", "/usr/lib/aarch64-linux-gnu", "/usr/lib64", "/usr/lib"];
-    let libraries = folders.map(|folder| format!("{folder}/faketime/libfaketimeMT.so.1"));
-    let library =
-        libraries.iter().find(|library| Path::new(library).exists()).expect("libfaketime is needed");
+    let library = faketime::library().expect("libfaketime is needed");
     let mut cluster = Cluster::planned(nodes, name, &[]);
     cluster.file = (nodes == 1).then_some("");
     std::fs::create_dir_all(&cluster.dir).unwrap();
@@ -40,12 +36,13 @@ fn planned(nodes: usize, name: &str) -> Cluster {
         std::fs::write(&file, "+0\n").unwrap();
         let line = [
             "env".to_owned(),
-            format!("LD_PRELOAD={library}"),
+            format!("LD_PRELOAD={}", library.display()),
             format!("FAKETIME_TIMESTAMP_FILE={}", file.display()),
             "FAKETIME_CACHE_DURATION=1".to_owned(),
-            "FAKETIME_DONT_FAKE_MONOTONIC=1".to_owned(),
         ];
-        cluster.through.insert(n, line.to_vec());
+        cluster
+            .through
+            .insert(n, line.into_iter().chain(faketime::WALL_CLOCK_ONLY.map(String::from)).collect());
     }
     cluster
 }
