@@ -13,7 +13,7 @@
 //! - [`understood`], when it decodes what another node wrote.
 //!
 //! To add a feature, give it a constant under the newest version and name it as `version::FEATURE`. Write the number, not
-//! [`NEWEST`]: a released gate never changes. `tests/tidy.rs` refuses gates in other files.
+//! [`NEWEST`]: a released gate never changes. `tests/tidy` refuses gates in other files.
 //!
 //! Three tables keep a version in each of their rows instead: commands (`crates/command/src/known.rs`, where a new command
 //! needs no row), types of values (`crates/keyspace/src/types/value.rs`), and the first byte of a log entry, which encodes its

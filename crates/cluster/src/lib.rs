@@ -28,7 +28,6 @@ mod view_publisher;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -212,11 +211,6 @@ impl Cluster {
     /// What it waits for before it belongs to a cluster, in words for the operator; `None`: nothing any more.
     pub fn waits(&self) -> watch::Receiver<Option<String>> {
         self.identity.waits()
-    }
-
-    /// Where other nodes reach this one.
-    pub fn bus_addr(&self) -> SocketAddr {
-        self.identity.location.bus()
     }
 
     /// Makes this node the home of a shard; its leadership follows when this node is fit for it.

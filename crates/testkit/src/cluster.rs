@@ -406,8 +406,13 @@ impl Connection {
 
     /// All lines of the reply to an inline request.
     pub fn lines(&mut self, request: &str) -> Vec<String> {
+        /// A closed connection gives empty lines for ever.
+        const MAX_LINES: usize = 1_000_000;
         self.send(&format!("{request}\r\nPING\r\n"));
-        std::iter::repeat_with(|| self.line()).take_while(|line| line != "+PONG").collect()
+        let lines = std::iter::repeat_with(|| self.line()).take(MAX_LINES);
+        let lines: Vec<String> = lines.take_while(|line| line != "+PONG").collect();
+        assert!(lines.len() < MAX_LINES, "the reply to {request} has no end");
+        lines
     }
 
     /// Sends text as it is.

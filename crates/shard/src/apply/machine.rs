@@ -368,7 +368,7 @@ pub(super) mod tests {
         let pieces: Pieces = Mutex::new(vec![piece]);
         machine.apply(1, 1, &entry.into(), Some(Arc::new(pieces))).unwrap();
         let Ok(PieceReply::Applied { bytes, .. }) = answer.await else { panic!("an answer") };
-        let errors = bytes.windows(6).filter(|window| window == b"\r\n-ERR").count();
+        let errors = str::from_utf8(&bytes).unwrap().matches("\r\n-ERR").count();
         assert!(bytes.len() < MAX_REPLY + 10_000 && errors == 93, "{} bytes, {errors} errors", bytes.len());
         let last = String::from_utf8_lossy(&bytes[bytes.len() - 200..]).into_owned();
         assert!(

@@ -31,7 +31,7 @@ pub fn health(running: &[&Node], probe: &Probe) -> Health {
     health
 }
 
-/// Prints the status; returns the exit code. `scripts/cluster` reads the table.
+/// Prints the status; returns the exit code.
 pub fn status(nodes: &[Node], probe: &Probe) -> u8 {
     let running = running(nodes);
     let members =
