@@ -1,7 +1,7 @@
 """Ports that no other test on this machine takes.
 
 That nobody listens on a port is not enough: a node may be about to start there, or be down for a moment. So all tests, in any
-language, claim ten ports at a time by holding the first of them by UDP until their process ends.
+language, claim ten ports at a time by holding the first of them by UDP until they release them or their process ends.
 """
 
 import random
@@ -18,7 +18,7 @@ OFFSETS = {"tls-port": 1000, "replica-port": 2000, "standalone-port": 3000, "sen
 # With their bus ports, these lie below the ports that the system gives to outgoing connections.
 BASES = range(11000, 20000, BLOCK)
 
-_claims = ExitStack()
+_claims: dict[int, ExitStack] = {}
 _unused: list[int] = []
 _lock = threading.Lock()
 
@@ -43,7 +43,7 @@ def claim(ports: list[int], host: str) -> bool:
             return False
         if not all(is_free(port, host) for port in ports):
             return False
-        _claims.push(held.pop_all())
+        _claims[ports[0]] = held.pop_all()
     return True
 
 
@@ -55,6 +55,11 @@ def free_base_port(count: int, offsets: Iterable[int] = OFFSETS.values(), bases:
         if claim([base + distance for distance in distances], host):
             return base
     raise RuntimeError(f"no {count} ports in a row are free between {bases.start} and {bases.stop}")
+
+
+def release(base: int) -> None:
+    """Gives up what `free_base_port` has claimed. A long run of benchmarks starts more clusters than there are ports for."""
+    _claims.pop(base).close()
 
 
 def new_port() -> int:

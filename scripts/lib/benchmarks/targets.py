@@ -16,7 +16,7 @@ from benchmarks.delay import Delay
 from benchmarks.setup import Kind
 from clusters import MASTERS, STOP_S, SlotcastCluster, join_redis
 from launcher import Process, Server
-from loopback import OFFSETS, free_base_port
+from loopback import OFFSETS, free_base_port, release
 from resp import ReplyError, fields
 from waiting import wait_until
 
@@ -203,6 +203,7 @@ class Nodes(Target):
     def __init__(self, stack: ExitStack, kind: Kind, flags: Sequence[str] = (), *, shards: int = MASTERS, plain: bool = False,
                  delay: Delay | None = None, offsets: Mapping[str, int] | None = None, env: Mapping[str, str] | None = None) -> None:
         self.cluster = SlotcastCluster(" ".join([*flags, "--cluster-shards", str(shards)]), binary=kind.binary, plain=plain, env=env)
+        stack.callback(release, self.cluster.base)
         self.cluster.offsets.update(offsets or {})
         ports = [self.cluster.port(node) for node in (1, 2, 3)]
         if delay:
@@ -271,6 +272,7 @@ class Replicated(Target):
                  delay: Delay | None = None, keeps_replicas: bool = True) -> None:
         self.clustered = shards > 1
         base = free_base_port(COPIES * shards, offsets=())
+        stack.callback(release, base)
         ports = list(range(base, base + COPIES * shards))
         hosts = {port: delay.host(node) if delay else "127.0.0.1" for node, port in enumerate(ports, 1)}
         if delay:

@@ -43,7 +43,7 @@ def program() -> Path:
 
 @cache
 def ports() -> dict[int, int]:
-    """By node. All runs use the same ones, because a claim lasts as long as this process."""
+    """By node. All runs use the same ones."""
     base = free_base_port(len(NODES))
     return {node: base + node - 1 for node in NODES}
 
