@@ -99,7 +99,7 @@ def copy_package(folder: Path) -> Path:
     """Puts today's package into a folder, with the parts of the repository that tests reach by relative paths."""
     source = ROOT / PACKAGE
     shutil.copytree(source, folder / PACKAGE, ignore=shutil.ignore_patterns("node_modules", "test"))
-    for shared in (f"{PACKAGE}/node_modules", "scripts", "crates"):
+    for shared in (f"{PACKAGE}/node_modules", "scripts", "crates", "docs"):
         (folder / shared).symlink_to(ROOT / shared)
     return folder / PACKAGE
 
