@@ -198,20 +198,7 @@ mod tests {
     #[test]
     fn a_topology_says_who_belongs_to_which_group() {
         let [a, b] = [1, 2].map(|n| NodeId::from_bytes([n; 20]));
-        let node = |port| Node {
-            host: "h".into(),
-            hostname: String::new(),
-            zone: String::new(),
-            name_is_stale: false,
-            port,
-            tls_port: 0,
-            replica_ports: Default::default(),
-            standalone: Default::default(),
-            region: String::new(),
-            bus: ([127, 0, 0, 1], port).into(),
-            incarnation: 1,
-            version: 1,
-        };
+        let node = |port| Node::new("h", port, ([127, 0, 0, 1], port).into());
         let (nodes, meta) = (BTreeMap::from([(a, node(1)), (b, node(2))]), BTreeMap::from([(a, 1), (b, 2)]));
         let mut topology = Topology::default();
         let nobody = BTreeSet::new();

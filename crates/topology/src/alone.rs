@@ -164,18 +164,10 @@ mod tests {
     /// Two nodes at home, two in another region; node 3 follows shard 1, and both of these shard 2.
     fn topology() -> Topology {
         let node = |n: u8| Node {
-            host: "h".into(),
-            hostname: String::new(),
-            zone: String::new(),
-            name_is_stale: false,
-            port: u16::from(n),
-            tls_port: 0,
-            replica_ports: Default::default(),
-            standalone: Default::default(),
             region: if n < 3 { "eu" } else { "us" }.into(),
-            bus: ([127, 0, 0, 1], u16::from(n)).into(),
             incarnation: n.into(),
             version: 2,
+            ..Node::new("h", u16::from(n), ([127, 0, 0, 1], u16::from(n)).into())
         };
         let mut topology = Topology::default();
         let (nodes, meta) =

@@ -394,18 +394,9 @@ mod tests {
 
     pub fn node(port: u16, incarnation: u64) -> Node {
         Node {
-            host: "127.0.0.1".into(),
-            hostname: String::new(),
-            zone: String::new(),
-            name_is_stale: false,
-            port,
-            tls_port: 0,
-            replica_ports: Default::default(),
-            standalone: Default::default(),
-            region: String::new(),
-            bus: ([127, 0, 0, 1], port + 10_000).into(),
             incarnation,
             version: FIRST,
+            ..Node::new("127.0.0.1", port, ([127, 0, 0, 1], port + 10_000).into())
         }
     }
 

@@ -202,6 +202,24 @@ impl Topology {
 }
 
 impl Node {
+    /// A node in its first life, with only what format version 1 records.
+    pub fn new(host: &str, port: u16, bus: std::net::SocketAddr) -> Node {
+        Node {
+            host: host.to_owned(),
+            hostname: String::new(),
+            name_is_stale: false,
+            port,
+            tls_port: 0,
+            replica_ports: Ports::default(),
+            standalone: Default::default(),
+            region: String::new(),
+            zone: String::new(),
+            bus,
+            incarnation: 1,
+            version: version::FIRST,
+        }
+    }
+
     /// As a topology of this version records it. A node names its zone before it knows its cluster's version.
     pub fn recorded_in(&self, version: u16) -> Node {
         let zone = if version >= version::ZONES { self.zone.clone() } else { String::new() };

@@ -262,20 +262,7 @@ mod tests {
 
     fn node(n: u8) -> Node {
         let (bus, port) = (([127, 0, 0, 1], 17_000 + u16::from(n)).into(), 7000 + u16::from(n));
-        Node {
-            host: "h".into(),
-            hostname: String::new(),
-            zone: String::new(),
-            name_is_stale: false,
-            port,
-            tls_port: 0,
-            replica_ports: Default::default(),
-            standalone: Default::default(),
-            region: String::new(),
-            bus,
-            incarnation: 1,
-            version: version::ARRANGEMENTS,
-        }
+        Node { version: version::ARRANGEMENTS, ..Node::new("h", port, bus) }
     }
 
     fn wish(shards: usize, copies: usize) -> Wish {

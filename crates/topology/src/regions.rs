@@ -158,18 +158,9 @@ mod tests {
 
     fn node(n: u8, region: &str) -> Node {
         Node {
-            host: "h".into(),
-            hostname: String::new(),
-            zone: String::new(),
-            name_is_stale: false,
-            port: u16::from(n),
-            tls_port: 0,
-            replica_ports: Default::default(),
-            standalone: Default::default(),
             region: region.into(),
-            bus: ([127, 0, 0, 1], u16::from(n)).into(),
-            incarnation: 1,
             version: version::REGIONS,
+            ..Node::new("h", u16::from(n), ([127, 0, 0, 1], u16::from(n)).into())
         }
     }
 

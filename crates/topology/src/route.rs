@@ -49,20 +49,7 @@ mod tests {
     const B: NodeId = NodeId::from_bytes([2; 20]);
 
     fn view() -> View {
-        let node = |port| Node {
-            host: "h".into(),
-            hostname: String::new(),
-            zone: String::new(),
-            name_is_stale: false,
-            port,
-            tls_port: 0,
-            replica_ports: Default::default(),
-            standalone: Default::default(),
-            region: String::new(),
-            bus: ([127, 0, 0, 1], port).into(),
-            incarnation: 0,
-            version: 1,
-        };
+        let node = |port| Node { incarnation: 0, ..Node::new("h", port, ([127, 0, 0, 1], port).into()) };
         let mut topology = Topology::default();
         let (nodes, meta) = (BTreeMap::from([(A, node(1)), (B, node(2))]), BTreeMap::from([(A, 1), (B, 2)]));
         topology.apply(1, &Change::Form { nodes, meta, shards: 2, copies: 2 });

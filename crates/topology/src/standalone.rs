@@ -95,18 +95,10 @@ mod tests {
         let node = |n: u8| {
             let data = Ports { plain: if standalone.contains(&n) { 7100 } else { 0 }, tls: 0 };
             let node = Node {
-                host: "h".into(),
-                hostname: String::new(),
-                zone: String::new(),
-                name_is_stale: false,
-                port: u16::from(n),
-                tls_port: 0,
                 replica_ports: Ports::default(),
                 standalone: StandalonePorts { data, sentinel: Ports::default() },
-                region: String::new(),
-                bus: ([127, 0, 0, 1], u16::from(n)).into(),
-                incarnation: 1,
                 version: version::STANDALONE_PORTS,
+                ..Node::new("h", u16::from(n), ([127, 0, 0, 1], u16::from(n)).into())
             };
             (id(n), node)
         };

@@ -197,23 +197,7 @@ mod tests {
     fn view(unreachable: &[u8]) -> View {
         let node = |n: u8| {
             let bus = ([127, 0, 0, 1], 17000 + u16::from(n)).into();
-            (
-                id(n),
-                Node {
-                    host: "h".into(),
-                    hostname: String::new(),
-                    zone: String::new(),
-                    name_is_stale: false,
-                    port: u16::from(n),
-                    tls_port: 0,
-                    replica_ports: Default::default(),
-                    standalone: Default::default(),
-                    region: String::new(),
-                    bus,
-                    incarnation: 1,
-                    version: 1,
-                },
-            )
+            (id(n), Node::new("h", u16::from(n), bus))
         };
         let (nodes, meta) = ((1..=3).map(node).collect(), (1..=3).map(|n| (id(n), u64::from(n))).collect());
         let mut topology = Topology::default();

@@ -266,20 +266,7 @@ mod tests {
 
     fn says(n: u8, phase: Phase) -> Hello {
         let bus = ([127, 0, 0, 1], 17000 + u16::from(n)).into();
-        let node = Node {
-            host: "h".into(),
-            hostname: String::new(),
-            zone: String::new(),
-            name_is_stale: false,
-            port: 7000 + u16::from(n),
-            tls_port: 0,
-            replica_ports: Default::default(),
-            standalone: Default::default(),
-            region: String::new(),
-            bus,
-            incarnation: u64::from(n),
-            version: 1,
-        };
+        let node = Node { incarnation: u64::from(n), ..Node::new("h", 7000 + u16::from(n), bus) };
         Hello { id: NodeId::from_bytes([n; 20]), node, phase, bad_disk_seconds: None, is_stopping: false }
     }
 

@@ -86,20 +86,7 @@ mod tests {
     fn form() -> Change {
         let id = NodeId::from_bytes([1; 20]);
         let bus = ([127, 0, 0, 1], 17001).into();
-        let node = Node {
-            host: "h".into(),
-            hostname: String::new(),
-            zone: String::new(),
-            name_is_stale: false,
-            port: 7001,
-            tls_port: 0,
-            replica_ports: Default::default(),
-            standalone: Default::default(),
-            region: String::new(),
-            bus,
-            incarnation: u64::MAX,
-            version: 1,
-        };
+        let node = Node { incarnation: u64::MAX, ..Node::new("h", 7001, bus) };
         let (nodes, meta) = (BTreeMap::from([(id, node)]), BTreeMap::from([(id, 1)]));
         Change::Form { nodes, meta, shards: 3, copies: 1 }
     }

@@ -71,20 +71,7 @@ mod tests {
 
     #[test]
     fn a_life_is_read_as_it_was_noted() {
-        let node = Node {
-            host: "h".into(),
-            hostname: String::new(),
-            zone: String::new(),
-            name_is_stale: false,
-            port: 7001,
-            tls_port: 0,
-            replica_ports: Default::default(),
-            standalone: Default::default(),
-            region: String::new(),
-            bus: ([127, 0, 0, 1], 17001).into(),
-            incarnation: 5,
-            version: 1,
-        };
+        let node = Node { incarnation: 5, ..Node::new("h", 7001, ([127, 0, 0, 1], 17001).into()) };
         let (me, mut heritage) = (NodeId::from_bytes([1; 20]), Topology::default());
         let (nodes, meta) = (BTreeMap::from([(me, node.clone())]), BTreeMap::from([(me, 1)]));
         heritage.apply(1, &Change::Form { nodes: nodes.clone(), meta: meta.clone(), shards: 2, copies: 1 });

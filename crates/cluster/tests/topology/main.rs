@@ -195,20 +195,7 @@ fn addresses<const N: usize>() -> [SocketAddr; N] {
 }
 
 fn node_at(bus: SocketAddr) -> TopologyNode {
-    TopologyNode {
-        host: "h".into(),
-        hostname: String::new(),
-        zone: String::new(),
-        name_is_stale: false,
-        port: 1,
-        tls_port: 0,
-        replica_ports: Default::default(),
-        standalone: Default::default(),
-        region: String::new(),
-        bus,
-        incarnation: 1,
-        version: 1,
-    }
+    TopologyNode::new("h", 1, bus)
 }
 
 fn id(n: u8) -> NodeId {

@@ -190,18 +190,8 @@ mod tests {
         for shift in 0..7 {
             let id = |n: u8| NodeId::from_bytes([(n * 3 + shift) % 7 + 1; 20]);
             let node = |n: u8| Node {
-                host: "h".into(),
-                hostname: String::new(),
-                zone: String::new(),
-                name_is_stale: false,
-                port: u16::from(n),
-                tls_port: 0,
                 replica_ports: Ports { plain: 100 + u16::from(n), tls: 0 },
-                standalone: Default::default(),
-                region: String::new(),
-                bus: ([127, 0, 0, 1], u16::from(n)).into(),
-                incarnation: 1,
-                version: 1,
+                ..Node::new("h", u16::from(n), ([127, 0, 0, 1], u16::from(n)).into())
             };
             let nodes = (0..7).map(|n| (id(n), node(n))).collect();
             let meta = (0..7).map(|n| (id(n), u64::from(n) + 1)).collect();

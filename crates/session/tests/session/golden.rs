@@ -66,18 +66,9 @@ fn id(port: u16) -> NodeId {
 fn cluster(name: Option<&str>) -> View {
     let host = |port| name.map_or("127.0.0.1".to_owned(), |name| format!("{name}-{port}"));
     let node = |port| Node {
-        host: host(port),
-        hostname: String::new(),
-        zone: String::new(),
-        name_is_stale: false,
-        port,
-        tls_port: 0,
-        replica_ports: Default::default(),
-        standalone: Default::default(),
-        region: String::new(),
-        bus: ([127, 0, 0, 1], port + 10_000).into(),
         incarnation: 0,
         version: NEWEST,
+        ..Node::new(&host(port), port, ([127, 0, 0, 1], port + 10_000).into())
     };
     let nodes = PORTS.map(|port| (id(port), node(port))).into();
     let meta = BTreeMap::from([(id(7001), 1), (id(7002), 2), (id(7003), 3)]);

@@ -207,23 +207,7 @@ mod tests {
     pub fn view(unreachable: &[u8], copies: usize) -> View {
         let node = |n: u8| {
             let (bus, port) = (([127, 0, 0, 1], 17000 + u16::from(n)).into(), 7000 + u16::from(n));
-            (
-                id(n),
-                Node {
-                    host: "h".into(),
-                    hostname: String::new(),
-                    zone: String::new(),
-                    name_is_stale: false,
-                    port,
-                    tls_port: 0,
-                    replica_ports: Default::default(),
-                    standalone: Default::default(),
-                    region: String::new(),
-                    bus,
-                    incarnation: 1,
-                    version: 1,
-                },
-            )
+            (id(n), Node::new("h", port, bus))
         };
         let (nodes, meta) = ((1..=3).map(node).collect(), (1..=3).map(|n| (id(n), u64::from(n))).collect());
         let mut topology = Topology::default();
