@@ -1,6 +1,6 @@
 //! Three nodes at home and two in another region, which follow: clients near to them read there.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use slotcast_testkit::poll;
 
@@ -13,17 +13,10 @@ const AWAY: [&str; 2] = ["--cluster-region", "us"];
 
 #[track_caller]
 fn until(cluster: &Cluster, what: &str, holds: impl Fn() -> bool) {
-    let begun = Instant::now();
-    while !holds() {
-        let shown =
-            |port: &u16| ["HEALTH", "ARRANGE", "NODES"].map(|word| lines(*port, &format!("CLUSTER {word}")));
-        assert!(
-            begun.elapsed() < LIMIT,
-            "{what}: {:#?}",
-            cluster.ports.iter().map(shown).collect::<Vec<_>>()
-        );
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    let shown =
+        |port: u16| ["HEALTH", "ARRANGE", "NODES"].map(|word| lines(port, &format!("CLUSTER {word}")));
+    let state = || format!("{what}: {:#?}", Vec::from_iter(cluster.ports.iter().copied().map(shown)));
+    poll::within(LIMIT, || holds().then_some(()).ok_or_else(state));
 }
 
 /// All lines of a reply; none from a node that is gone.

@@ -1,13 +1,14 @@
 //! Writes behind in a full cache: what was acknowledged reaches the source, and the queues leave room for other keys.
 
 use std::collections::BTreeSet;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures::future::join_all;
 use parking_lot::Mutex;
 use slotcast_near_cache::cache::NearCache;
 use slotcast_near_cache::options::Options;
 use slotcast_near_cache::write_behind::Portion;
+use slotcast_testkit::poll;
 
 use crate::near_cache::play;
 use crate::nodes::{Cluster, LIMIT, NODES, ask};
@@ -50,17 +51,13 @@ fn queues_are_bounded_and_outlast_eviction_and_a_failover() {
             (0..16).map(|n| cluster.ask(&["HLEN", &format!("{{views:{n}}}")])[1..].parse::<usize>().unwrap());
         assert_eq!(waiting.sum::<usize>(), keys.len());
 
-        let (stored, begun) = (Mutex::new(BTreeSet::new()), Instant::now());
+        let stored = Mutex::new(BTreeSet::new());
         let store = async |portion: Portion<String>| {
             stored.lock().extend(portion.iter().map(|(key, _)| String::from_utf8_lossy(key).into_owned()));
             Ok::<(), ()>(())
         };
-        let until_stored = async {
-            while *stored.lock() != keys {
-                assert!(begun.elapsed() < LIMIT, "the source has {} of {}", stored.lock().len(), keys.len());
-                tokio::time::sleep(Duration::from_millis(10)).await;
-            }
-        };
+        let progress = || format!("the source has {} of {}", stored.lock().len(), keys.len());
+        let until_stored = poll::eventually(LIMIT, progress, async || *stored.lock() == keys);
         tokio::select! {
             error = views.run(store) => panic!("{error}"),
             () = until_stored => {}

@@ -37,6 +37,15 @@ pub fn spin(limit: Duration, what: &str, mut holds: impl FnMut() -> bool) {
     every(Duration::ZERO, limit, || holds().then_some(()).ok_or_else(|| format!("in vain: {what}")));
 }
 
+/// [`until`] for a task. The condition is asked again after a few milliseconds, in which the runtime's other tasks run.
+pub async fn eventually(limit: Duration, what: impl Fn() -> String, mut holds: impl AsyncFnMut() -> bool) {
+    let begun = Instant::now();
+    while !holds().await {
+        assert!(begun.elapsed() < limit, "in vain after {limit:?}: {}", what());
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+}
+
 /// Waits for a wanted value, and returns it.
 #[track_caller]
 pub fn value<T: Debug>(limit: Duration, mut look: impl FnMut() -> T, is_wanted: impl Fn(&T) -> bool) -> T {

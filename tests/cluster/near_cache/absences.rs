@@ -4,7 +4,7 @@
 use std::convert::Infallible;
 use std::process::Command;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures::future::join_all;
 use slotcast_near_cache::cache::{NearCache, Source};
@@ -13,6 +13,7 @@ use slotcast_near_cache::loading::Load;
 use slotcast_near_cache::options::Options;
 use slotcast_near_cache::policy::Policy;
 use slotcast_near_cache::told::Start;
+use slotcast_testkit::poll;
 use slotcast_wire::position::Position;
 use slotcast_wire::slot::slot_of;
 use tokio::sync::Notify;
@@ -43,12 +44,8 @@ impl Lines {
     }
 }
 
-pub async fn until(what: &str, mut holds: impl AsyncFnMut() -> bool) {
-    let begun = Instant::now();
-    while !holds().await {
-        assert!(begun.elapsed() < LIMIT, "never: {what}");
-        sleep(Duration::from_millis(5)).await;
-    }
+pub async fn until(what: &str, holds: impl AsyncFnMut() -> bool) {
+    poll::eventually(LIMIT, || what.to_owned(), holds).await;
 }
 
 /// A write whose caller stops waiting, so that it is deferred.

@@ -15,6 +15,7 @@ use slotcast_near_cache::loading::Load;
 use slotcast_near_cache::options::Options;
 use slotcast_near_cache::policy::Policy;
 use slotcast_near_cache::recovering::Sent;
+use slotcast_testkit::poll;
 use tokio::time::{sleep, timeout};
 
 use crate::near_cache::absences::until;
@@ -34,11 +35,8 @@ fn options(cluster: &Cluster) -> Options {
 
 /// Until a value comes from here.
 async fn from_here(cache: &NearCache, key: &str) {
-    let begun = Instant::now();
-    while cache.read(key).await.unwrap().1 != Source::Near {
-        assert!(begun.elapsed() < LIMIT, "it doesn't come from here: {:?}", cache.stats());
-        sleep(ms(5)).await;
-    }
+    let is_near = async || cache.read(key).await.unwrap().1 == Source::Near;
+    poll::eventually(LIMIT, || format!("it comes from here: {:?}", cache.stats()), is_near).await;
 }
 
 /// Where products are, slowly.
@@ -510,10 +508,8 @@ fn what_is_outside_the_prefixes_is_loaded_and_not_kept_here() {
             assert_eq!(origin.read(&near, key).await.unwrap().1, Source::Loader);
         }
         assert_eq!(origin.kept(&near, "near:1").await, 1);
-        let begun = Instant::now();
-        while origin.read(&near, "far:1").await != Ok((2, Source::Cluster)) {
-            assert!(begun.elapsed() < LIMIT, "the cluster has it");
-        }
+        until("the cluster has it", async || origin.read(&near, "far:1").await == Ok((2, Source::Cluster)))
+            .await;
         let before = origin.loads();
         for _ in 0..10 {
             assert_eq!(origin.read(&near, "far:1").await, Ok((2, Source::Cluster)));

@@ -24,9 +24,11 @@ use std::time::{Duration, Instant};
 use futures::StreamExt;
 use slotcast_near_cache::cache::{NearCache, Source, Stats};
 use slotcast_near_cache::options::{Login, Options};
+use slotcast_testkit::poll;
 use slotcast_testkit::proxy::{Line, Proxy};
 use slotcast_wire::slot::slot_of;
 
+use crate::near_cache::absences::until;
 use crate::nodes::{Cluster, LIMIT};
 
 pub const STALENESS: Duration = Duration::from_secs(1);
@@ -137,10 +139,9 @@ impl Scene {
     /// asked a quarter before: two of them may never both be younger than half a second.
     pub async fn in_step(&self) {
         let begun = Instant::now();
-        while !self.cache.verified().is_some_and(|age| age < begun.elapsed() && age < STALENESS * 3 / 4) {
-            assert!(begun.elapsed() < LIMIT, "never in step: {:?}", self.cache.stats());
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
+        let is_recent = |age| age < begun.elapsed() && age < STALENESS * 3 / 4;
+        let is_in_step = async || self.cache.verified().is_some_and(is_recent);
+        poll::eventually(LIMIT, || format!("in step: {:?}", self.cache.stats()), is_in_step).await;
     }
 
     /// Keys to be changed, spread over all.
@@ -301,11 +302,8 @@ fn a_cache_is_who_it_says_it_is_on_every_connection() {
         assert!(refused.contains("WRONGPASS"), "{refused}");
         let cache = connect("secret").await.unwrap();
         cache.set("product:1", "a chair", None).await.unwrap();
-        let begun = Instant::now();
-        while cache.read("product:1").await.unwrap() != (Some("a chair".into()), Source::Near) {
-            assert!(begun.elapsed() < LIMIT, "the streams are refused");
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
+        let near = (Some("a chair".into()), Source::Near);
+        until("the streams are accepted", async || cache.read("product:1").await.unwrap() == near).await;
     });
 }
 
@@ -334,11 +332,7 @@ fn caches_that_write_the_same_keys_end_with_what_the_last_one_wrote() {
             };
             let writes: Vec<_> = caches.iter().enumerate().flat_map(write).collect();
             futures::future::join_all(writes).await;
-            let begun = Instant::now();
-            while !caches.iter().all(|cache| cache.verified().is_some_and(|age| age < begun.elapsed())) {
-                assert!(begun.elapsed() < LIMIT, "never in step");
-                tokio::time::sleep(Duration::from_millis(5)).await;
-            }
+            futures::future::join_all(caches.iter().map(reads::in_step)).await;
             for key in (0..20).map(|key| format!("shared:{key}")) {
                 let mut values = Vec::new();
                 for cache in &caches {
@@ -359,9 +353,8 @@ fn caches_that_write_the_same_keys_end_with_what_the_last_one_wrote() {
         assert!(wrong.is_empty(), "{wrong:#?}");
         // Who writes a key alone keeps it; of several in one log entry nobody knows who was the last.
         caches[0].set("shared:0", "alone", None).await.unwrap();
-        let begun = Instant::now();
-        while caches[0].read("shared:0").await.unwrap() != (Some("alone".into()), Source::Near) {
-            assert!(begun.elapsed() < LIMIT, "what it wrote alone is not kept");
-        }
+        let near = (Some("alone".into()), Source::Near);
+        until("what it wrote alone is kept", async || caches[0].read("shared:0").await.unwrap() == near)
+            .await;
     });
 }

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use slotcast_near_cache::cache::{NearCache, Source};
 use slotcast_near_cache::options::Options;
+use slotcast_testkit::poll;
 
 use crate::near_cache::play;
 use crate::nodes::{Cluster, LIMIT, reported_figure};
@@ -26,10 +27,8 @@ pub async fn cache(options: Options) -> NearCache {
 
 pub async fn in_step(cache: &NearCache) {
     let begun = Instant::now();
-    while cache.verified().is_none_or(|age| age >= begun.elapsed()) {
-        assert!(begun.elapsed() < LIMIT, "never in step: {:?}", cache.stats());
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    let is_in_step = async || cache.verified().is_some_and(|age| age < begun.elapsed());
+    poll::eventually(LIMIT, || format!("in step: {:?}", cache.stats()), is_in_step).await;
 }
 
 /// Keys that the nodes have been asked for and had.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::join_all;
@@ -14,6 +14,7 @@ use slotcast_near_cache::options::Options;
 use slotcast_near_cache::policy::Policy;
 use slotcast_near_cache::recovering::Sent;
 use slotcast_near_cache::write_behind::{Portion, WriteBehind};
+use slotcast_testkit::poll;
 use tokio::time::sleep;
 
 use crate::near_cache::absences::until;
@@ -74,11 +75,8 @@ impl Origin {
     }
 
     async fn has(&self, expected: &BTreeMap<String, String>) {
-        let begun = Instant::now();
-        while *self.values.lock() != *expected {
-            assert!(begun.elapsed() < LIMIT, "{:?}", self.values.lock());
-            sleep(Duration::from_millis(10)).await;
-        }
+        let has_all = async || *self.values.lock() == *expected;
+        poll::eventually(LIMIT, || format!("{:?}", self.values.lock()), has_all).await;
     }
 }
 
