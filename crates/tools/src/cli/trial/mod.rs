@@ -17,6 +17,8 @@ use std::slice;
 
 use clap::ArgMatches;
 use nix::sys::signal::Signal;
+use nix::unistd::Pid;
+use slotcast_base::platform::inspect;
 use tracing::warn;
 
 use crate::cli::output::say;
@@ -33,6 +35,9 @@ pub fn run(matches: &ArgMatches) -> Result<u8, String> {
     let (name, matches) = matches.subcommand().ok_or("name a command, such as up")?;
     let folder = matches.get_one::<PathBuf>("dir").ok_or("name a folder with --dir")?;
     let folder = absolute(folder).map_err(|error| format!("--dir: {error}"))?;
+    // Otherwise every node would seem to have ended, and `clean` would remove the files of running ones.
+    inspect(Pid::this().as_raw())
+        .ok_or("processes cannot be looked up: that takes /proc on Linux, and ps elsewhere")?;
     let known = known_ports(&folder);
     let base = matches.get_one("base-port").copied().or_else(|| recall_base_port(&folder, &known));
     let base = base.unwrap_or(BASE_PORT);
