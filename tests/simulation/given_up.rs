@@ -80,6 +80,11 @@ fn replace(world: &mut World, seed: u64, node: usize) -> Option<()> {
     if seed.is_multiple_of(2) {
         world.network.isolate(address(node));
         world.step_until(OUTAGE, |_| false);
+        let door = door(world, node);
+        let said = world.wait_for(world.spawn(async move { readiness(&door).await }), PATIENCE)??;
+        if !said.contains("is joining") {
+            world.trace.violation(format!("a node that knows no cluster yet is {said}"));
+        }
         world.network.mend_all();
     }
     let door = door(world, node);
@@ -90,7 +95,8 @@ fn replace(world: &mut World, seed: u64, node: usize) -> Option<()> {
             let health = ask(&door, Port::Cluster, &["CLUSTER", "HEALTH"]).await;
             let said = health.iter().flat_map(words).collect::<Vec<_>>().join(" ");
             trace.note(format!("node {node} says {said}"));
-            if said.is_empty() || said.contains("RECOVER FORCE") {
+            let reports_loss = said.starts_with("down") && !said.contains("belongs to no cluster yet");
+            if said.is_empty() || reports_loss || said.contains("RECOVER FORCE") {
                 trace.violation(format!("a node that joins a working cluster says {said}"));
             }
         }

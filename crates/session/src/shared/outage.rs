@@ -52,7 +52,7 @@ pub fn is_cut_off(view: &View) -> bool {
     reached == 0 || reached < shards.len() && is_minority
 }
 
-/// What the serving state depends on that no single view shows.
+/// What the node has seen over time, which no single view shows.
 #[derive(Default)]
 pub struct Observations {
     /// The outage that has lasted long enough to send clients away.

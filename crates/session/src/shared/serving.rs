@@ -81,7 +81,11 @@ impl Context {
 
     /// The state of a cluster's node, for a caller that goes by this view.
     pub fn serving_in(&self, view: &View) -> Serving {
-        if let Some((outage, since)) = self.observations.outage.current(view) {
+        // A node without a topology seems cut off, whomever it reaches.
+        let is_known = |outage: Outage| outage != Outage::CutOff || !view.topology.nodes.is_empty();
+        if let Some((outage, since)) = self.observations.outage.current(view)
+            && is_known(outage)
+        {
             return Serving::Out(outage, since);
         }
         if self.is_stopping() {
@@ -93,7 +97,7 @@ impl Context {
         self.hindrance(view, Instant::now()).map_or(Serving::Ready, Serving::Unready)
     }
 
-    /// The reason for [`Serving::Out`]. Requests ask for this alone, because it takes no look at the replicas.
+    /// Why clients are sent away, if they are. Requests ask for this alone, because it takes no look at the replicas.
     pub fn outage(&self) -> Option<Outage> {
         self.observations.outage.current(&*self.view()?).map(|(outage, _)| outage)
     }
