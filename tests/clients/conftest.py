@@ -1,4 +1,5 @@
 import fcntl
+import os
 import tempfile
 from pathlib import Path
 
@@ -12,6 +13,11 @@ def pytest_addoption(parser):
     parser.addoption("--kills", type=int, default=0, metavar="N", help="only kill nodes, N times, under the failover loop")
     parser.addoption("--moves", type=int, default=0, metavar="N", help="only move slots, N times, under the failover loop")
     parser.addoption("--upgrade-from", type=Path, metavar="BINARY", help="only upgrade from this release, under the failover loop")
+
+
+def pytest_configure():
+    # The clients reach only our nodes, and Node would parse the machine's authorities at each of its 450 starts.
+    os.environ.pop("NODE_EXTRA_CA_CERTS", None)
 
 
 def pytest_collection_modifyitems(config, items):
