@@ -1,7 +1,6 @@
 //! Writes behind in a full cache: what was acknowledged reaches the source, and the queues leave room for other keys.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use futures::future::join_all;
 use parking_lot::Mutex;
