@@ -42,6 +42,13 @@ struct Statement {
     samples: Vec<(Subject, u64)>,
 }
 
+impl Statement {
+    /// Whether the replica has yet to come to this sample.
+    fn is_before(&self, &(_, entry, period): &Subject) -> bool {
+        self.samples.iter().all(|&((_, its_entry, its_period), _)| (its_entry, its_period) < (entry, period))
+    }
+}
+
 /// The replicas here; members that have been outvoted.
 #[derive(Clone)]
 struct Replicas {
@@ -195,7 +202,9 @@ fn difference(
         let votes =
             |digest: u64| voting().filter(|other| !other.is_suspect && of(other) == Some(digest)).count();
         let mut contrary = voting().filter_map(of).filter(|theirs| theirs != digest).peekable();
-        if contrary.peek().is_some() && votes(*digest) + 1 < majority.max(2) {
+        // A voter that lags may still decide, and the sample is kept for later rounds.
+        let is_open = voting().any(|other| other.is_before(subject));
+        if contrary.peek().is_some() && !is_open && votes(*digest) + 1 < majority.max(2) {
             found = Some(Difference::Undecided);
         }
         if contrary.any(|theirs| votes(theirs) >= majority) {
@@ -233,5 +242,19 @@ mod tests {
         {
             assert_eq!(judged(voters, &others), Some(Difference::Undecided), "{voters} voters, {others:?}");
         }
+    }
+
+    #[test]
+    fn a_difference_is_not_undecided_while_a_voter_has_yet_to_take_the_sample() {
+        let other = (SUBJECT, 8, false);
+        for earlier in [(1, 1, 2), (1, 2, 2)] {
+            assert_eq!(judged(3, &[other, (earlier, 7, false)]), None, "{earlier:?}");
+        }
+        assert_eq!(
+            judged(3, &[other, ((1, 3, 4), 7, false)]),
+            Some(Difference::Undecided),
+            "it has missed it"
+        );
+        assert_eq!(judged(3, &[other]), Some(Difference::Undecided), "it does not answer");
     }
 }
