@@ -219,16 +219,6 @@ fn sentinels_and_probes_follow_the_loss_of_nodes() {
 }
 
 #[test]
-fn health_names_what_fails_the_probe_under_a_long_election_timeout() {
-    let Nodes { cluster, metrics, .. } =
-        Nodes::start("unready", &["--cluster-shards", "1", "--cluster-election-timeout", "2000"]);
-    cluster.signal(0, "STOP");
-    cluster.eventually("the follower fails its probe", || status(metrics[1], "/ready") == "503");
-    let health = said(cluster.ports[1], "CLUSTER HEALTH");
-    assert!(health.contains("is not ready: this node's replica of"), "{health}");
-}
-
-#[test]
 fn an_open_sentinel_port_gives_no_way_around_the_nodes_rights() {
     let Nodes { cluster, standalone, sentinel, .. } =
         Nodes::start("open-sentinel", &["--cluster-shards", "1"]);

@@ -15,7 +15,7 @@ use slotcast_net::bus::call::{Lane, Peer};
 use slotcast_raft::wal::flush::Condition;
 use slotcast_session::VERSION;
 use slotcast_session::context::Context;
-use slotcast_session::shared::serving::{Hindrance, MEETING, Serving};
+use slotcast_session::shared::serving::MEETING;
 use slotcast_topology::Node;
 use slotcast_topology::health::impact::Impact;
 use slotcast_topology::health::report::{Known, Report};
@@ -138,12 +138,6 @@ impl Examiner {
         }
         found.troubles.extend(refuses_growth.then(|| REFUSES_GROWTH.to_owned()));
         standing.troubles.extend(found.troubles);
-        // Under long election timeouts a replica is too old for readiness before it is for a failover.
-        if standing.troubles.is_empty()
-            && let state @ Serving::Unready(Hindrance::Stale(_)) = context.serving()
-        {
-            standing.troubles.push(format!("is {state}. Wait for it."));
-        }
         standing.remarks.extend(found.remarks);
         let (view, stale) = (context.view(), self.inspector.stale());
         let free = self.readings.files.load().free;
