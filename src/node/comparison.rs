@@ -32,6 +32,8 @@ const COMPARISON_SERVICE: u8 = 9;
 const ROUND: Duration = Duration::from_secs(2);
 /// A shard without writes is sampled once in so many periods, or in a period for each fourth shard if that is more.
 const IDLE_PERIODS: u64 = 4;
+/// For so many of a replica's newest samples a voter that lags is awaited. The older half of those kept is judged without it.
+const AWAITED: usize = 4;
 
 /// What a replica says of itself.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -194,7 +196,7 @@ fn difference(
 ) -> Option<Difference> {
     let majority = voters.len() / 2 + 1;
     let mut found = None;
-    for (subject, digest) in own {
+    for (age, (subject, digest)) in own.iter().rev().enumerate() {
         let of = |other: &Statement| {
             other.samples.iter().find(|(theirs, _)| theirs == subject).map(|(_, digest)| *digest)
         };
@@ -202,8 +204,7 @@ fn difference(
         let votes =
             |digest: u64| voting().filter(|other| !other.is_suspect && of(other) == Some(digest)).count();
         let mut contrary = voting().filter_map(of).filter(|theirs| theirs != digest).peekable();
-        // A voter that lags may still decide, and the sample is kept for later rounds.
-        let is_open = voting().any(|other| other.is_before(subject));
+        let is_open = age < AWAITED && voting().any(|other| other.is_before(subject));
         if contrary.peek().is_some() && !is_open && votes(*digest) + 1 < majority.max(2) {
             found = Some(Difference::Undecided);
         }
@@ -256,5 +257,13 @@ mod tests {
             "it has missed it"
         );
         assert_eq!(judged(3, &[other]), Some(Difference::Undecided), "it does not answer");
+    }
+
+    #[test]
+    fn a_voter_that_stays_behind_hides_no_difference() {
+        let samples = |digest| (10..).map(|n| ((1, n, n), digest)).take(AWAITED + 1).collect::<Vec<_>>();
+        let others = [(2, samples(8)), (3, vec![(SUBJECT, 7)])];
+        let others = others.map(|(member, samples)| Statement { member, is_suspect: false, samples });
+        assert_eq!(difference(&samples(7), &others, &(1..=3).collect()), Some(Difference::Undecided));
     }
 }
