@@ -102,7 +102,7 @@ impl Context {
         self.observations.outage.current(&*self.view()?).map(|(outage, _)| outage)
     }
 
-    /// The reason for [`Serving::Unknown`]. It may outlast that state: a node that waits long for its cluster sends its clients away.
+    /// The reason for [`Serving::Unknown`]. It may hold in other states too, which come first.
     pub fn is_arriving(&self, view: &View) -> bool {
         let is_meeting = !self.observations.has_arrived.load(Relaxed) && !view.unreachable.is_empty();
         is_meeting || self.users.table().is_behind
