@@ -16,7 +16,7 @@ def pytest_addoption(parser):
 
 
 def pytest_configure():
-    # The clients reach only our nodes, and Node would parse the machine's authorities at each of its 450 starts.
+    # The clients reach only our nodes, and Node would parse the machine's authorities at each of its hundreds of starts.
     os.environ.pop("NODE_EXTRA_CA_CERTS", None)
 
 
