@@ -106,6 +106,7 @@ fn patience(server: &Server) -> Millis {
 ///
 /// Each node notices a silence at its own moment. So a short partition can end after the others have replaced the master, and before
 /// that has missed them. It then learns of its absence only from the leader's refusal, perhaps after it has heard of its successor.
+/// The successor may never be recorded: Sentinels name it at once, and go back to the old master if that returns first.
 pub async fn fence_if_replaced(server: &Server, bus: &Bus, leader: NodeId) -> Option<()> {
     let context = &*server.context;
     let patience = patience(server);
@@ -119,10 +120,29 @@ pub async fn fence_if_replaced(server: &Server, bus: &Bus, leader: NodeId) -> Op
     let view = context.view()?;
     let has_heard = view.topology.sentinel_master != Some(view.me);
     let refusal = Refusal { me: bus.me(), named, has_heard, fenced, opinion, now: context.clock.now() };
-    if !view.stopping.contains(&view.me) && refusal.calls_for_fence(patience) {
+    if view.stopping.contains(&view.me) || !refusal.is_of_unfenced_absence(patience) {
+        return Some(());
+    }
+    let is_replaced = refusal.names_another() || was_cut_off(server, bus, &view, &refusal).await;
+    // Another shard's refusal may have been quicker.
+    if is_replaced && *server.fence.closings().borrow() == fenced {
         fence_replaced_master(server);
     }
     Some(())
+}
+
+/// Whether so many nodes have missed this one together with the refusing leader that their Sentinels may have named another.
+async fn was_cut_off(server: &Server, bus: &Bus, view: &View, refusal: &Refusal) -> bool {
+    if refusal.is_of_start_or_last_fence() {
+        return false;
+    }
+    let others = view.topology.nodes.keys().filter(|node| **node != view.me);
+    let missing = others.map(|node| async move {
+        let opinion = opinions::ask(server, bus, *node).await;
+        refusal.has_missed_too(opinion.map(|opinion| opinion.reached_for)).then_some(*node)
+    });
+    let unreachable = join_all(missing).await.into_iter().flatten().collect();
+    is_cut_off(&View { unreachable, ..view.clone() })
 }
 
 /// What is known when a leader has refused the writes of a present or recent master.
@@ -139,16 +159,40 @@ struct Refusal {
 }
 
 impl Refusal {
-    fn calls_for_fence(&self, patience: Millis) -> bool {
-        let Self { me, named, has_heard, fenced, opinion, now } = self;
-        let is_replaced = opinion.master.is_some_and(|(epoch, master)| epoch > named.epoch && master != *me);
-        let returned = now.saturating_sub(Millis::try_from(opinion.reached_for.as_millis()).unwrap_or(*now));
+    fn names_another(&self) -> bool {
+        self.opinion.master.is_some_and(|(epoch, master)| epoch > self.named.epoch && master != self.me)
+    }
+
+    /// When the leader got this node back.
+    fn returned(&self) -> Millis {
+        self.now.saturating_sub(Millis::try_from(self.opinion.reached_for.as_millis()).unwrap_or(self.now))
+    }
+
+    /// Links recover one by one, so the leader's return may be the late end of an absence that needs no further fence.
+    fn is_of_start_or_last_fence(&self) -> bool {
+        self.returned() < (self.named.since + LEASE).max(self.fenced + UNNOTICED)
+    }
+
+    /// Whether a node that has reached this one for so long may have missed it while the leader did. One that does not answer may
+    /// still be behind the partition, if that has only just ended.
+    fn has_missed_too(&self, reached_for: Option<Duration>) -> bool {
+        let unnoticed = Duration::from_millis(UNNOTICED);
+        match reached_for {
+            Some(reached_for) => reached_for.saturating_sub(self.opinion.reached_for) < unnoticed,
+            None => self.opinion.reached_for < unnoticed,
+        }
+    }
+
+    /// Whether requests from before that absence may still be open.
+    fn is_of_unfenced_absence(&self, patience: Millis) -> bool {
+        let Self { named, has_heard, fenced, now, .. } = self;
+        let returned = self.returned();
         // A leader's count covers its whole life, so it also refuses the first call of a node that was away long ago.
         let is_recent = *now < returned + patience;
         let has_outlasted = *has_heard && named.at > returned + UNNOTICED;
         // No absence is shorter than the lease, so a fence within that time belongs to this one.
         let is_fenced = *fenced >= named.at.min(returned.saturating_sub(LEASE));
-        is_replaced && is_recent && !has_outlasted && !is_fenced
+        is_recent && !has_outlasted && !is_fenced
     }
 }
 
@@ -176,7 +220,9 @@ impl Watch {
         }
         if is_master(&server, &view) {
             self.master_until = self.awake + UNNOTICED;
-            *server.fence.named.lock() = Some(Named { epoch: view.topology.epoch, at: self.awake });
+            let mut named = server.fence.named.lock();
+            let since = named.filter(|named| named.at >= last).map_or(self.awake, |named| named.since);
+            *named = Some(Named { epoch: view.topology.epoch, at: self.awake, since });
         }
         let is_exposed =
             self.awake < self.master_until.min(self.hindered_until) && !view.stopping.contains(&view.me);
@@ -261,13 +307,38 @@ mod tests {
     const NOW: Millis = 100_000;
 
     /// The leader names a node at an epoch. The times are before now: this node last was the master, was fenced, and came back.
-    fn fences((epoch, master): (u64, u8), [named, fenced, returned]: [Millis; 3]) -> bool {
+    fn refusal((epoch, master): (u64, u8), [named, fenced, returned]: [Millis; 3]) -> Refusal {
         let id = |n| NodeId::from_bytes([n; 20]);
         let reached_for = Duration::from_millis(returned);
         let opinion = Opinion { reached_for, master: Some((epoch, id(master))), is_ready: true };
         let has_heard = named > 0;
-        let named = Named { epoch: 10, at: NOW - named };
-        Refusal { me: id(1), named, has_heard, fenced: NOW - fenced, opinion, now: NOW }.calls_for_fence(5000)
+        let named = Named { epoch: 10, at: NOW - named, since: 0 };
+        Refusal { me: id(1), named, has_heard, fenced: NOW - fenced, opinion, now: NOW }
+    }
+
+    fn fences(master: (u64, u8), times: [Millis; 3]) -> bool {
+        let refusal = refusal(master, times);
+        refusal.is_of_unfenced_absence(5000) && refusal.names_another()
+    }
+
+    #[test]
+    fn a_node_has_missed_the_master_too_unless_it_got_that_back_well_before_the_leader() {
+        let missed = |returned| {
+            let refusal = refusal((10, 1), [0, NOW, returned]);
+            let answers = [None, Some(0), Some(returned + 500), Some(60_000)];
+            answers.map(|ms| refusal.has_missed_too(ms.map(Duration::from_millis)))
+        };
+        assert_eq!(missed(50), [true, true, true, false]);
+        assert_eq!(missed(3000), [false, true, true, false]);
+    }
+
+    #[test]
+    fn a_link_that_recovers_late_after_a_start_or_a_fence_shows_no_new_partition() {
+        let mut unfenced = refusal((10, 1), [0, NOW, 50]);
+        assert!(!unfenced.is_of_start_or_last_fence());
+        unfenced.named.since = NOW - 200;
+        assert!(unfenced.is_of_start_or_last_fence());
+        assert!(refusal((10, 1), [0, 900, 50]).is_of_start_or_last_fence());
     }
 
     #[test]

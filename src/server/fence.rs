@@ -20,6 +20,8 @@ pub struct Named {
     pub epoch: u64,
     /// By the node's clock.
     pub at: Millis,
+    /// Since when it had been the master without a break.
+    pub since: Millis,
 }
 
 /// See the module's documentation.

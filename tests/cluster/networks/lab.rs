@@ -108,6 +108,17 @@ impl Lab {
         sh(&format!("nsenter --net=/run/netns/{name} ip route delete blackhole {address}"));
     }
 
+    /// A machine's calls to the node at this address no longer arrive. It still answers that node's calls.
+    pub fn cut_calls(&self, name: &str, address: &str) {
+        let calls = format!("to {address} ipproto 6 dport 16379");
+        sh(&format!("nsenter --net=/run/netns/{name} ip rule add priority 1 {calls} blackhole"));
+    }
+
+    /// Ends that.
+    pub fn heal_calls(&self, name: &str) {
+        sh(&format!("nsenter --net=/run/netns/{name} ip rule delete priority 1"));
+    }
+
     /// A machine that reaches [`HOST`] and no other machine. Returns its address.
     pub fn container(&mut self, name: &str) -> String {
         let (address, gateway) = (format!("172.17.{}.2", self.links), format!("172.17.{}.1", self.links));

@@ -9,16 +9,21 @@ use crate::nodes::LIMIT;
 
 #[test]
 fn a_master_that_was_cut_off_forwards_no_write_from_before_its_return() {
-    in_lab(|lab| loses_its_name_and_returns(lab, 2));
+    in_lab(|lab| loses_its_name_and_returns(lab, 2, 0));
 }
 
 #[test]
 fn nor_does_one_that_was_replaced_while_it_lacked_only_a_leader() {
-    in_lab(|lab| loses_its_name_and_returns(lab, 1));
+    in_lab(|lab| loses_its_name_and_returns(lab, 1, 0));
 }
 
-/// The first node is the Sentinels' master, and is cut off from so many of the next ones.
-fn loses_its_name_and_returns(lab: &mut Lab, lost: usize) {
+#[test]
+fn nor_does_one_that_missed_fewer_nodes_than_missed_it() {
+    in_lab(|lab| loses_its_name_and_returns(lab, 1, 1));
+}
+
+/// The first node is the Sentinels' master, and is cut off from so many of the next ones. So many more miss it, but are not missed.
+fn loses_its_name_and_returns(lab: &mut Lab, lost: usize, unnoticed: usize) {
     let addresses = place(lab, 10);
     let seeds = addresses.clone().map(|address| address + ":6379").join(" ");
     for (node, address) in MACHINES.iter().zip(&addresses) {
@@ -46,6 +51,10 @@ fn loses_its_name_and_returns(lab: &mut Lab, lost: usize) {
         client
     };
 
+    let unnoticed = &MACHINES[1 + lost..][..unnoticed];
+    for machine in unnoticed {
+        lab.cut_calls(machine, &addresses[0]);
+    }
     for address in &addresses[1..=lost] {
         lab.cut(MACHINES[0], address);
     }
@@ -56,6 +65,9 @@ fn loses_its_name_and_returns(lab: &mut Lab, lost: usize) {
     tells(&other, "SET c new", &["OK"]);
     for address in &addresses[1..=lost] {
         lab.heal(MACHINES[0], address);
+    }
+    for machine in unnoticed {
+        lab.heal_calls(machine);
     }
     for mut client in [under_way, parked] {
         let _ = client.read_to_end(&mut Vec::new());
