@@ -80,11 +80,21 @@ pub async fn watch(server: Arc<Server>, bus: Bus) -> Option<()> {
     }
 }
 
-/// Whether this node is the Sentinels' master. One that has just started may know an old record.
+/// Whether this node is the Sentinels' master. One that has just started or returned may know an old record.
 fn is_master(server: &Server, view: &View) -> bool {
     view.topology.sentinel_master == Some(view.me)
         && !view.stopping.contains(&view.me)
         && !server.context.users.table().is_behind
+        && view.topology.epoch >= server.fence.replaced_in.load(Relaxed)
+}
+
+/// Asks for a node's opinion, and notes if that has another master.
+async fn opinion_of(server: &Server, bus: &Bus, node: NodeId) -> Option<Opinion> {
+    let opinion = opinions::ask(server, bus, node).await?;
+    if let Some((epoch, _)) = opinion.master.filter(|(_, master)| *master != bus.me()) {
+        server.fence.replaced_in.fetch_max(epoch, Relaxed);
+    }
+    Some(opinion)
 }
 
 fn fence_replaced_master(server: &Server) {
@@ -115,7 +125,7 @@ pub async fn fence_if_replaced(server: &Server, bus: &Bus, leader: NodeId) -> Op
     let Some(named) = named.filter(|named| is_on && context.clock.now() < named.at + patience) else {
         return Some(());
     };
-    let opinion = opinions::ask(server, bus, leader).await?;
+    let opinion = opinion_of(server, bus, leader).await?;
     let fenced = *server.fence.closings().borrow();
     let view = context.view()?;
     let has_heard = view.topology.sentinel_master != Some(view.me);
@@ -138,7 +148,7 @@ async fn was_cut_off(server: &Server, bus: &Bus, view: &View, refusal: &Refusal)
     }
     let others = view.topology.nodes.keys().filter(|node| **node != view.me);
     let missing = others.map(|node| async move {
-        let opinion = opinions::ask(server, bus, *node).await;
+        let opinion = opinion_of(server, bus, *node).await;
         refusal.has_missed_too(opinion.map(|opinion| opinion.reached_for)).then_some(*node)
     });
     let unreachable = join_all(missing).await.into_iter().flatten().collect();
@@ -280,8 +290,7 @@ impl Watch {
     /// The answers that come. They are asked for again if this node stalls meanwhile; `None`: it does so each time.
     async fn ask(&mut self, nodes: &[NodeId]) -> Option<Vec<Opinion>> {
         for _ in 0..ATTEMPTS {
-            let mut answers =
-                join_all(nodes.iter().map(|node| opinions::ask(&self.server, &self.bus, *node)));
+            let mut answers = join_all(nodes.iter().map(|node| opinion_of(&self.server, &self.bus, *node)));
             loop {
                 let answered = tokio::select! {
                     answers = &mut answers => Some(answers),

@@ -37,6 +37,8 @@ pub struct Fence {
     closings: watch::Sender<Millis>,
     /// `None`: this node has never been the master.
     pub named: Mutex<Option<Named>>,
+    /// The newest epoch at which another node has said that this one is not the master. Its own topology may lag behind that.
+    pub replaced_in: AtomicU64,
 }
 
 impl Default for Fence {
@@ -49,6 +51,7 @@ impl Default for Fence {
             last_client: AtomicU64::new(0),
             closings: watch::Sender::new(0),
             named: Mutex::new(None),
+            replaced_in: AtomicU64::new(0),
         }
     }
 }

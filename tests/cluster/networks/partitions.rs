@@ -1,11 +1,16 @@
 //! A partition that ends before the requests behind it have timed out.
 
 use std::io::{Read, Write};
-use std::net::TcpStream;
+use std::net::{SocketAddr, TcpStream};
+use std::time::Duration;
+
+use slotcast_testkit::client::Client;
 
 use super::lab::{Lab, ask, in_lab, tells, until};
 use super::{MACHINES, place};
 use crate::nodes::LIMIT;
+
+const NAMED: &str = "SENTINEL GET-MASTER-ADDR-BY-NAME mymaster";
 
 #[test]
 fn a_master_that_was_cut_off_forwards_no_write_from_before_its_return() {
@@ -22,28 +27,64 @@ fn nor_does_one_that_missed_fewer_nodes_than_missed_it() {
     in_lab(|lab| loses_its_name_and_returns(lab, 1, 1));
 }
 
-/// The first node is the Sentinels' master, and is cut off from so many of the next ones. So many more miss it, but are not missed.
-fn loses_its_name_and_returns(lab: &mut Lab, lost: usize, unnoticed: usize) {
+/// Links recover one by one. The master hears its successor's name long before its topology has that.
+#[test]
+fn a_master_is_fenced_once_although_the_others_get_it_back_late() {
+    in_lab(|lab| {
+        let addresses = start_with_first_as_master(lab);
+        let master = format!("{}:6381", addresses[0]);
+        let logged = |n: usize, words: &str| lab.log(MACHINES[n]).matches(words).count();
+        let records = || logged(1, "the Sentinels name") + logged(2, "the Sentinels name");
+        let recorded = records();
+        for n in [1, 2] {
+            lab.cut_calls(MACHINES[n], &addresses[0]);
+            lab.cut(MACHINES[0], &addresses[n]);
+        }
+        until(&master, "PING", |_| records() > recorded && logged(0, "does not answer") >= 2);
+        for address in &addresses[1..] {
+            lab.heal(MACHINES[0], address);
+        }
+        until(&master, "PING", |_| logged(0, "closed unread") > 0);
+        let mut client = Client::open(master.parse::<SocketAddr>().unwrap(), LIMIT).unwrap();
+        // Longer than the fence's lease.
+        std::thread::sleep(Duration::from_millis(500));
+        for machine in &MACHINES[1..] {
+            lab.heal_calls(machine);
+        }
+        tells(&master, "CLUSTER HEALTH", &["good"]);
+        tells(&master, "SET c new", &["OK"]);
+        assert!(client.ask("PING").contains("PONG"));
+    });
+}
+
+/// Three nodes; their addresses. The first is the Sentinels' master, and forwards the writes of the key `c`.
+fn start_with_first_as_master(lab: &mut Lab) -> [String; 3] {
     let addresses = place(lab, 10);
     let seeds = addresses.clone().map(|address| address + ":6379").join(" ");
     for (node, address) in MACHINES.iter().zip(&addresses) {
         let ports = format!("--bind {address} --standalone-port 6381 --sentinel-port 26379");
         lab.run(node, &format!("{ports} --cluster-shards 3 --cluster-seeds {seeds}"));
     }
-    let [master, other] = [0, 1].map(|n| format!("{}:6381", addresses[n]));
-    let named = "SENTINEL GET-MASTER-ADDR-BY-NAME mymaster";
+    let master = format!("{}:6381", addresses[0]);
     let sentinel = format!("{}:26379", addresses[1]);
     tells(&master, "CLUSTER HEALTH", &["good"]);
     tells(&sentinel, "SENTINEL CKQUORUM mymaster", &["OK 3"]);
     tells(&format!("{}:6379", addresses[0]), "SET b first", &["OK"]);
     // Another node stays the master if the first was slow to start.
-    if !ask(&sentinel, named).contains(&addresses[0]) {
+    if !ask(&sentinel, NAMED).contains(&addresses[0]) {
         ask(&sentinel, "SENTINEL FAILOVER mymaster");
     }
-    tells(&sentinel, named, &[&addresses[0]]);
-    // The master forwards this key's writes.
+    tells(&sentinel, NAMED, &[&addresses[0]]);
     tells(&format!("{}:6379", addresses[1]), "SET c first", &["OK"]);
     tells(&master, "SET c first", &["OK"]);
+    addresses
+}
+
+/// The first node is the Sentinels' master, and is cut off from so many of the next ones. So many more miss it, but are not missed.
+fn loses_its_name_and_returns(lab: &mut Lab, lost: usize, unnoticed: usize) {
+    let addresses = start_with_first_as_master(lab);
+    let [master, other] = [0, 1].map(|n| format!("{}:6381", addresses[n]));
+    let sentinel = format!("{}:26379", addresses[1]);
     let send = |request: &str| {
         let mut client = TcpStream::connect(&master).unwrap();
         client.set_read_timeout(Some(LIMIT)).unwrap();
@@ -59,9 +100,9 @@ fn loses_its_name_and_returns(lab: &mut Lab, lost: usize, unnoticed: usize) {
         lab.cut(MACHINES[0], address);
     }
     let under_way = send("SET c old");
-    until(&sentinel, named, |reply| !reply.contains(&addresses[0]));
+    until(&sentinel, NAMED, |reply| !reply.contains(&addresses[0]));
     let parked = send("SET {c}session valid");
-    until(&format!("{}:26379", addresses[2]), named, |reply| !reply.contains(&addresses[0]));
+    until(&format!("{}:26379", addresses[2]), NAMED, |reply| !reply.contains(&addresses[0]));
     tells(&other, "SET c new", &["OK"]);
     for address in &addresses[1..=lost] {
         lab.heal(MACHINES[0], address);
