@@ -110,6 +110,9 @@ pub async fn watch(
         };
         let is_behind = context.users.table().is_behind;
         let Some(view) = context.view() else { return };
+        if view.topology.nodes.is_empty() {
+            observations.last_without_topology.store(context.clock.now(), Relaxed);
+        }
         observations.has_arrived.store(watch.has_arrived(&view, is_behind, passed), Relaxed);
         observations.lost_majorities.store(Arc::new(watch.lost_majorities(&context, &view, Instant::now())));
         let grace = context.config.live().cluster_park_timeout.max(OUTCOME_TIMEOUT) + MARGIN;

@@ -15,7 +15,6 @@ use slotcast_net::bus::call::{Lane, Peer};
 use slotcast_raft::wal::flush::Condition;
 use slotcast_session::VERSION;
 use slotcast_session::context::Context;
-use slotcast_session::shared::serving::MEETING;
 use slotcast_topology::Node;
 use slotcast_topology::health::impact::Impact;
 use slotcast_topology::health::report::{Known, Report};
@@ -206,13 +205,9 @@ impl Examiner {
         self.health_within(Duration::ZERO).await
     }
 
-    /// The result of an examination that began at most `age` ago. A node that has just started first gets time to meet its cluster.
+    /// The result of an examination that began at most `age` ago.
     async fn health_within(&self, age: Duration) -> Health {
         let asked = Instant::now();
-        let met_by = self.context.started + MEETING.as_millis() as u64;
-        while self.is_arriving() && self.context.clock.now() < met_by {
-            sleep(PACE).await;
-        }
         let mut last = self.last.lock().await;
         match &*last {
             Some((began, health)) if *began + age > asked => return health.clone(),
@@ -225,11 +220,22 @@ impl Examiner {
         health
     }
 
+    /// The view, once a node that has just started or joined has had time to meet its cluster.
+    async fn settled_view(&self) -> Option<Arc<View>> {
+        loop {
+            let view = self.context.view()?;
+            if !self.context.has_just_come(&view) {
+                return Some(view);
+            }
+            sleep(PACE).await;
+        }
+    }
+
     async fn examine(&self) -> Health {
-        let Some(view) = self.context.view() else { return Health::default() };
-        let nodes = self.ask_all(&view).await;
-        // What has become known while they were asked counts.
-        let view = self.context.view().unwrap_or(view);
+        let Some(before) = self.settled_view().await else { return Health::default() };
+        let nodes = self.ask_all(&before).await;
+        // What has become known while they were asked counts, unless nobody was known to ask.
+        let view = self.context.view().filter(|_| !before.topology.nodes.is_empty()).unwrap_or(before);
         self.context
             .is_arriving(&view)
             .then(|| examine_on_arrival(&view, &nodes))

@@ -1,7 +1,7 @@
 //! Why a node of a cluster cannot serve, and whether that has lasted long enough to send its clients to another.
 
 use std::collections::BTreeSet;
-use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
@@ -59,6 +59,8 @@ pub struct Observations {
     pub outage: Declared,
     /// The node is shutting down.
     pub is_stopping: AtomicBool,
+    /// When the node was last seen without a topology, by its clock.
+    pub last_without_topology: AtomicU64,
     /// The node has met all others since it learnt the topology, or has had time to.
     pub has_arrived: AtomicBool,
     /// The shards whose leaders have lacked a majority for seconds.

@@ -1,7 +1,8 @@
 //! Whether this node can serve: the one state that `/ready`, `ROLE`, the Sentinel port and health read.
 //!
 //! The state is derived when it is asked for, and asks no other node. It only directs clients: the fence, leases and the bound on
-//! staleness guard their requests, each with a check and a deadline of its own.
+//! staleness guard their requests, each with a check and a deadline of its own. `ROLE` reads only whether clients are sent away, as they
+//! also are by a node that has waited long for its first topology.
 
 use std::fmt;
 use std::sync::atomic::Ordering::Relaxed;
@@ -106,6 +107,15 @@ impl Context {
     pub fn is_arriving(&self, view: &View) -> bool {
         let is_meeting = !self.observations.has_arrived.load(Relaxed) && !view.unreachable.is_empty();
         is_meeting || self.users.table().is_behind
+    }
+
+    /// Whether the node is arriving, and has had less than [`MEETING`] since it started or learnt the topology.
+    pub fn has_just_come(&self, view: &View) -> bool {
+        let learnt = match view.topology.nodes.is_empty() {
+            true => 0,
+            false => self.observations.last_without_topology.load(Relaxed),
+        };
+        self.is_arriving(view) && self.clock.now() < self.started.max(learnt) + MEETING.as_millis() as u64
     }
 
     /// Whether the node is shutting down, whatever else applies.
