@@ -44,13 +44,15 @@ pub fn room_for_kept(seed: u64) -> Option<usize> {
     is_full(seed).then_some(KEPT_KEYS)
 }
 
-/// What it adds to a node's configuration.
-pub fn configuration(seed: u64, node: usize) -> String {
+/// What it adds to a node's configuration. An empty node that is smaller than all others is rightly not let into a full cache, so a
+/// replacement has their size.
+pub fn configuration(seed: u64, node: usize, is_replacement: bool) -> String {
     let policy =
         ["volatile-lfu", "volatile-lru", "volatile-ttl", "volatile-adaptive"][seed as usize / 15 % 4];
     if is_full(seed) {
+        let limit = LIMITS[if is_replacement { 0 } else { node }];
         // A share of so little would not hold one connection.
-        format!("maxmemory {}\nmaxmemory-policy {policy}\nmaxmemory-clients 0", LIMITS[node])
+        format!("maxmemory {limit}\nmaxmemory-policy {policy}\nmaxmemory-clients 0")
     } else {
         String::new()
     }

@@ -129,6 +129,11 @@ impl Machines {
         self.machines[node].owner += 1;
     }
 
+    /// Whether that has happened.
+    pub fn was_wiped(&self, node: usize) -> bool {
+        self.machines[node].owner > 0
+    }
+
     /// A bit of what the node wrote is wrong from now on, somewhere before the end; what file that is in.
     pub fn damage(&mut self, node: usize) -> Option<String> {
         let machine = &mut self.machines[node];

@@ -186,7 +186,7 @@ fn configuration(setup: &Setup<'_>) -> String {
         format!("sentinel-port {}", Port::Sentinel.at(setup.node)),
         format!("metrics-port {}", Port::Metrics.at(setup.node)),
         format!("replica-port {}", Port::Replica.at(setup.node)),
-        full::configuration(setup.seed, setup.node),
+        full::configuration(setup.seed, setup.node, setup.machines.was_wiped(setup.node)),
     ];
     if let Some(timeout) = election_timeout(setup.seed, setup.life) {
         lines.push(format!("cluster-election-timeout {}", timeout.as_millis()));
