@@ -171,7 +171,9 @@ impl Fleet {
         }
         // Health is good before a leadership returns to a healed disk, but the next victim is chosen by its role.
         let is_led_at_home = views[0].first().is_some_and(|(_, leader)| *leader == self.nodes[0].address);
-        if self.scene.setup.event.disk_fault().is_some() && !is_led_at_home {
+        // A spare node takes the replica from a disk that stays bad for long, and keeps it.
+        let has_lost_replica = async || self.other(false).await == Some(0);
+        if self.scene.setup.event.disk_fault().is_some() && !is_led_at_home && !has_lost_replica().await {
             return Err("node 1 does not lead the first shard".into());
         }
         views.dedup();

@@ -217,12 +217,22 @@ struct Record {
 pub struct Pulse {
     name: String,
     latest: Cell<Option<Instant>>,
+    /// When the newest success has ended.
+    ended: Cell<Option<Instant>>,
 }
 
 impl Pulse {
     /// Something that began at this time has succeeded.
     pub fn beat(&self, began: Instant) {
-        self.latest.set(self.latest.get().max(Some(began)));
+        if self.latest.get() < Some(began) {
+            self.latest.set(Some(began));
+            self.ended.set(Some(Instant::now()));
+        }
+    }
+
+    /// Whether nothing has succeeded for too long since then. What was under way counts: a relayed pipeline takes many seconds.
+    fn hangs(&self, since: Instant, now: Instant) -> bool {
+        now > self.ended.get().map_or(since, |ended| ended.max(since)) + HANG
     }
 }
 
@@ -271,17 +281,15 @@ impl Case {
 
     /// Has a client watched.
     pub fn pulse(&self, name: String) -> Rc<Pulse> {
-        let pulse = Rc::new(Pulse { name, latest: Cell::new(None) });
+        let pulse = Rc::new(Pulse { name, latest: Cell::new(None), ended: Cell::new(None) });
         self.record.pulses.borrow_mut().push(Rc::downgrade(&pulse));
         pulse
     }
 
     /// The clients that have not completed anything that began after this time.
-    fn stalled(&self, since: Instant) -> Vec<String> {
+    fn stalled(&self, since: Instant) -> Vec<Rc<Pulse>> {
         let pulses = self.record.pulses.borrow();
-        let stalled =
-            pulses.iter().filter_map(Weak::upgrade).filter(|pulse| pulse.latest.get() < Some(since));
-        stalled.map(|pulse| pulse.name.clone()).collect()
+        pulses.iter().filter_map(Weak::upgrade).filter(|pulse| pulse.latest.get() < Some(since)).collect()
     }
 }
 
@@ -292,12 +300,10 @@ pub async fn progress(cases: &[Case]) {
         // Gives a workload that was just spawned the turn in which it registers its clients.
         sleep(GLANCE).await;
         while !case.has_hung() && !case.stalled(since).is_empty() {
-            if since.elapsed() > HANG {
-                case.hangs(format!(
-                    "no progress in {} s: {}",
-                    HANG.as_secs(),
-                    case.stalled(since).join(", ")
-                ));
+            let hung = case.stalled(since).into_iter().filter(|pulse| pulse.hangs(since, Instant::now()));
+            let names: Vec<String> = hung.map(|pulse| pulse.name.clone()).collect();
+            if !names.is_empty() {
+                case.hangs(format!("no progress in {} s: {}", HANG.as_secs(), names.join(", ")));
             }
             sleep(GLANCE).await;
         }
