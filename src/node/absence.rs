@@ -85,14 +85,14 @@ fn is_master(server: &Server, view: &View) -> bool {
     view.topology.sentinel_master == Some(view.me)
         && !view.stopping.contains(&view.me)
         && !server.context.users.table().is_behind
-        && view.topology.epoch >= server.fence.replaced_in.load(Relaxed)
+        && view.topology.epoch >= server.context.observations.replaced_in.load(Relaxed)
 }
 
 /// Asks for a node's opinion, and notes if that has another master.
 async fn opinion_of(server: &Server, bus: &Bus, node: NodeId) -> Option<Opinion> {
     let opinion = opinions::ask(server, bus, node).await?;
     if let Some((epoch, _)) = opinion.master.filter(|(_, master)| *master != bus.me()) {
-        server.fence.replaced_in.fetch_max(epoch, Relaxed);
+        server.fence.other_named_in.fetch_max(epoch, Relaxed);
     }
     Some(opinion)
 }
@@ -212,6 +212,11 @@ impl Watch {
         let context = &*server.context;
         let last = std::mem::replace(&mut self.awake, context.clock.now());
         let stall = self.awake.saturating_sub(last);
+        if view.topology.nodes.is_empty() {
+            // The next cluster counts its epochs anew.
+            server.fence.other_named_in.store(0, Relaxed);
+            context.observations.replaced_in.store(0, Relaxed);
+        }
         let is_on = !context.clients.are_unfenced.load(Relaxed);
         if is_on && stall > LEASE && self.was_given_up(&view, last).await {
             let clients = server.fence.close(context, |_| true);

@@ -37,8 +37,8 @@ pub struct Fence {
     closings: watch::Sender<Millis>,
     /// `None`: this node has never been the master.
     pub named: Mutex<Option<Named>>,
-    /// The newest epoch at which another node has said that this one is not the master. Its own topology may lag behind that.
-    pub replaced_in: AtomicU64,
+    /// The newest epoch at which another node has said that this one is not the master.
+    pub other_named_in: AtomicU64,
 }
 
 impl Default for Fence {
@@ -51,7 +51,7 @@ impl Default for Fence {
             last_client: AtomicU64::new(0),
             closings: watch::Sender::new(0),
             named: Mutex::new(None),
-            replaced_in: AtomicU64::new(0),
+            other_named_in: AtomicU64::new(0),
         }
     }
 }
@@ -87,6 +87,7 @@ impl Fence {
     pub fn close(&self, context: &Context, is_meant: impl Fn(&Client) -> bool) -> usize {
         // First, so that a connection that is being accepted is either in the list or noticed by its listener.
         self.closings.send_replace(context.clock.now());
+        context.observations.replaced_in.store(self.other_named_in.load(SeqCst), SeqCst);
         let last = context.clients.last_id();
         self.last_client.store(last, SeqCst);
         let mut clients = context.clients.list();

@@ -31,23 +31,27 @@ fn nor_does_one_that_missed_fewer_nodes_than_missed_it() {
 #[test]
 fn a_master_is_fenced_once_although_the_others_get_it_back_late() {
     in_lab(|lab| {
-        let addresses = start_with_first_as_master(lab);
+        // The master must not send its clients away for being cut off so long.
+        let addresses = start_with_first_as_master(lab, "--cluster-park-timeout 20000");
         let master = format!("{}:6381", addresses[0]);
         let logged = |n: usize, words: &str| lab.log(MACHINES[n]).matches(words).count();
         let records = || logged(1, "the Sentinels name") + logged(2, "the Sentinels name");
-        let recorded = records();
+        let [recorded, missed, fences] =
+            [records(), logged(0, "does not answer"), logged(0, "closed unread")];
         for n in [1, 2] {
             lab.cut_calls(MACHINES[n], &addresses[0]);
             lab.cut(MACHINES[0], &addresses[n]);
         }
-        until(&master, "PING", |_| records() > recorded && logged(0, "does not answer") >= 2);
+        until(&master, "PING", |_| records() > recorded && logged(0, "does not answer") >= missed + 2);
         for address in &addresses[1..] {
             lab.heal(MACHINES[0], address);
         }
-        until(&master, "PING", |_| logged(0, "closed unread") > 0);
-        let mut client = Client::open(master.parse::<SocketAddr>().unwrap(), LIMIT).unwrap();
+        until(&master, "PING", |_| logged(0, "closed unread") > fences);
         // Longer than the fence's lease.
         std::thread::sleep(Duration::from_millis(500));
+        let mut client = Client::open(master.parse::<SocketAddr>().unwrap(), LIMIT).unwrap();
+        assert!(client.ask("PING").contains("PONG"));
+        assert!(!ask(&format!("{}:26379", addresses[0]), NAMED).contains(&addresses[0]));
         for machine in &MACHINES[1..] {
             lab.heal_calls(machine);
         }
@@ -58,12 +62,12 @@ fn a_master_is_fenced_once_although_the_others_get_it_back_late() {
 }
 
 /// Three nodes; their addresses. The first is the Sentinels' master, and forwards the writes of the key `c`.
-fn start_with_first_as_master(lab: &mut Lab) -> [String; 3] {
+fn start_with_first_as_master(lab: &mut Lab, flags: &str) -> [String; 3] {
     let addresses = place(lab, 10);
     let seeds = addresses.clone().map(|address| address + ":6379").join(" ");
     for (node, address) in MACHINES.iter().zip(&addresses) {
         let ports = format!("--bind {address} --standalone-port 6381 --sentinel-port 26379");
-        lab.run(node, &format!("{ports} --cluster-shards 3 --cluster-seeds {seeds}"));
+        lab.run(node, &format!("{ports} --cluster-shards 3 --cluster-seeds {seeds} {flags}"));
     }
     let master = format!("{}:6381", addresses[0]);
     let sentinel = format!("{}:26379", addresses[1]);
@@ -82,7 +86,7 @@ fn start_with_first_as_master(lab: &mut Lab) -> [String; 3] {
 
 /// The first node is the Sentinels' master, and is cut off from so many of the next ones. So many more miss it, but are not missed.
 fn loses_its_name_and_returns(lab: &mut Lab, lost: usize, unnoticed: usize) {
-    let addresses = start_with_first_as_master(lab);
+    let addresses = start_with_first_as_master(lab, "");
     let [master, other] = [0, 1].map(|n| format!("{}:6381", addresses[n]));
     let sentinel = format!("{}:26379", addresses[1]);
     let send = |request: &str| {

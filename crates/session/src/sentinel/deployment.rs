@@ -1,6 +1,7 @@
 //! The cluster in a Sentinel's terms: one master, its replicas, and the other Sentinels.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use slotcast_base::id::NodeId;
 use slotcast_base::version;
@@ -56,7 +57,8 @@ pub struct Deployment {
 }
 
 impl Deployment {
-    /// `None` while the node starts: it knows no master, or replays topologies that name former ones.
+    /// `None` while the node starts: it knows no master, or replays topologies that name former ones. Also while a master that
+    /// was fenced has yet to learn its successor.
     pub fn seen_by(session: &Session, context: &Context) -> Option<Self> {
         let view = context.view().filter(|_| !context.users.table().is_behind)?;
         let naming = Naming::of(context, &session.client);
@@ -75,6 +77,9 @@ impl Deployment {
         let outage = if let Serving::Out(_, since) = serving { Some(since) } else { None };
         let known = view.sentinel_master().filter(|_| outage.is_none());
         let named = known.map(|(id, _)| id).or_else(|| likely_master(&view))?;
+        if named == view.me && topology.epoch < context.observations.replaced_in.load(Relaxed) {
+            return None;
+        }
         let mut master = instance(named, topology.nodes.get(&named)?.standalone.data)?;
         master.down_since = failures.master.into_iter().chain(outage).min();
 

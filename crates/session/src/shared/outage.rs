@@ -61,6 +61,8 @@ pub struct Observations {
     pub is_stopping: AtomicBool,
     /// When the node was last seen without a topology, by its clock.
     pub last_without_topology: AtomicU64,
+    /// The epoch of a topology that named another master when the node last fenced its clients. Its own may lag behind that.
+    pub replaced_in: AtomicU64,
     /// The node has met all others since it learnt the topology, or has had time to.
     pub has_arrived: AtomicBool,
     /// The shards whose leaders have lacked a majority for seconds.

@@ -1,8 +1,8 @@
 //! Whether this node can serve: the one state that `/ready`, `ROLE`, the Sentinel port and health read.
 //!
 //! The state is derived when it is asked for, and asks no other node. It only directs clients: the fence, leases and the bound on
-//! staleness guard their requests, each with a check and a deadline of its own. `ROLE` reads only whether clients are sent away, as they
-//! also are by a node that has waited long for its first topology.
+//! staleness guard their requests, each with a check and a deadline of its own. `ROLE` reads only whether clients are sent away. A node
+//! that has waited long for its first topology sends them away too.
 
 use std::fmt;
 use std::sync::atomic::Ordering::Relaxed;
