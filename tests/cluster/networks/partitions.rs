@@ -51,13 +51,14 @@ fn a_master_is_fenced_once_although_the_others_get_it_back_late() {
         std::thread::sleep(Duration::from_millis(500));
         let mut client = Client::open(master.parse::<SocketAddr>().unwrap(), LIMIT).unwrap();
         assert!(client.ask("PING").contains("PONG"));
-        assert!(!ask(&format!("{}:26379", addresses[0]), NAMED).contains(&addresses[0]));
+        let named = ask(&format!("{}:26379", addresses[0]), NAMED);
         for machine in &MACHINES[1..] {
             lab.heal_calls(machine);
         }
         tells(&master, "CLUSTER HEALTH", &["good"]);
         tells(&master, "SET c new", &["OK"]);
         assert!(client.ask("PING").contains("PONG"));
+        assert!(!named.contains(&addresses[0]), "its own Sentinel sent the clients back");
     });
 }
 
