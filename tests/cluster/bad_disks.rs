@@ -104,6 +104,30 @@ fn every_port_serves_while_the_leaders_disk_hangs_and_its_memory_stays_bounded()
     nodes.cluster.has(0..20);
 }
 
+/// The follower's replica takes the value that passes the limit. Its disk holds it back before that is evicted.
+#[test]
+fn a_replica_that_stopped_while_it_was_full_holds_up_no_write() {
+    let nodes = Nodes::start(NODES, "hung-and-full", &["--maxmemory", "16mb", "--maxmemory-clients", "0"]);
+    let cluster = &nodes.cluster;
+    let element = "x".repeat(6 * MEGABYTE);
+    let lengthen_log = |writes| {
+        for _ in 0..writes {
+            assert_eq!(cluster.ask(&["LREM", "absent", "0", &element]), ":0");
+        }
+    };
+    nodes.disks[1].hang();
+    lengthen_log(4);
+    assert_eq!(cluster.ask(&["SETRANGE", "large", "20000000", "x"]), ":20000001");
+    lengthen_log(3);
+    let mut follower = connect(nodes.ports[1].standalone.port());
+    assert_eq!(follower.ask("CONFIG SET maxmemory-policy allkeys-lru"), "OK");
+    cluster.eventually("the leader evicts", || cluster.ask(&["EXISTS", "large"]) == ":0");
+    let begun = Instant::now();
+    assert_eq!(follower.ask("INCR counter"), "(integer) 1");
+    // A write that waits for room would do so for up to 3 s.
+    assert!(begun.elapsed() < Duration::from_secs(1), "the write took {:?}", begun.elapsed());
+}
+
 #[test]
 fn reads_go_on_while_all_disks_hang() {
     let nodes = Nodes::start(NODES, "all-hung", &[]);

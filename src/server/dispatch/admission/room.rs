@@ -78,6 +78,8 @@ impl MemoryLimit {
     pub fn room(&self, turn: &Turn<'_>, shard: &Shard) -> Result<u64, Shortage> {
         match (self.is_on, &turn.view) {
             (false, _) => Ok(u64::MAX),
+            // The leader admits a relayed write. A replica here may have stopped at a moment when it was full.
+            (true, _) if shard.outbound.is_relayed => Ok(u64::MAX),
             (true, None) => self.room_beside(turn, shard, &[]),
             (true, Some(_)) => self.room_beside(turn, shard, &turn.server.budget.peers.load()),
         }
@@ -155,8 +157,6 @@ impl MemoryLimit {
 fn confirm_shortage(turn: &Turn<'_>, shard: &Shard) -> Result<Option<u64>, Obstacle> {
     let follows = turn.is_standalone() && turn.view.as_ref().is_some_and(|view| !view.serves(shard.id));
     match turn.shards.get(&shard.id).filter(|_| follows) {
-        // The leader admits a relayed write itself.
-        Some(_) if shard.outbound.is_relayed => Ok(Some(u64::MAX)),
         Some(replica) if !turn.confirmed.has(shard.id) => Err(Obstacle::Lease(replica.clone())),
         _ => Ok(None),
     }
