@@ -187,17 +187,17 @@ def test_a_long_transaction_and_many_arguments() -> None:
     target = SlotcastCluster("--proto-max-bulk-len", "10mb", shards=1)
     plain = target.standalone_ports[0]
     transaction: Requests = [["MULTI"], *[("SET", "page", "x" * 900_000)] * 14, ["EXEC"]]
+    many_arguments = ("SADD", "set", *[1] * (1 << 20))
     tool = following(source, target)
-    source.pipeline([*transaction, ("SADD", "set", *[1] * (1 << 20)), *requests("PFADD counter a; PFDEBUG TODENSE counter")])
+    source.pipeline([*transaction, many_arguments, *requests("PFADD counter a; PFDEBUG TODENSE counter")])
     caught_up(source, target, tool)
     said = finish(source, target)
-    assert all(text in said for text in ("a transaction with SET page", "such as SADD set", "such as PFDEBUG TODENSE")), said
+    assert all(text in said for text in ("a transaction with SET page", "such as PFDEBUG TODENSE")), said
+    assert "SADD" not in said
     assert errors(plain, transaction)
     for node in target.nodes:
         node.call(*advised(said, "CONFIG SET proto"))
-    most = int(re.findall(r"at most (\d+) in one", said)[0])
-    assert errors(plain, [("SADD", "set", *[1] * (most - 1))])
-    assert not errors(plain, [*transaction, ("SADD", "set", *[1] * (most - 2))])
+    assert not errors(plain, [*transaction, many_arguments])
 
 
 @pytest.mark.long
