@@ -253,7 +253,10 @@ impl Inbox {
                 outside.continuity.prove();
                 self.freshness.told(word, outside.progress.applied());
             }
-            outside.clock.iter().zip(time).for_each(|(clock, time)| clock.follow(time));
+            if let Some((clock, time)) = outside.clock.as_ref().zip(time) {
+                // The leader's clock has gone on while the entries waited for the disk.
+                clock.follow(time.at(time.millis().saturating_add(arrived.elapsed().as_millis() as u64)));
+            }
         }
         Ok(Answer::Append(response, self.freshness.echo(Instant::now()), Some(outside.promise())))
     }
