@@ -109,13 +109,15 @@ impl Context {
         is_meeting || self.users.table().is_behind
     }
 
-    /// Whether the node is arriving, and has had less than [`MEETING`] since it started or learnt the topology.
+    /// Whether the node is arriving or misses a leader, and has had less than [`MEETING`] since it started or learnt the topology.
     pub fn has_just_come(&self, view: &View) -> bool {
         let learnt = match view.topology.nodes.is_empty() {
             true => 0,
             false => self.observations.last_without_topology.load(Relaxed),
         };
-        self.is_arriving(view) && self.clock.now() < self.started.max(learnt) + MEETING.as_millis() as u64
+        let misses_leader = || view.topology.shards.keys().any(|shard| view.leader(*shard).is_none());
+        self.clock.now() < self.started.max(learnt) + MEETING.as_millis() as u64
+            && (self.is_arriving(view) || misses_leader())
     }
 
     /// Whether the node is shutting down, whatever else applies.
