@@ -34,7 +34,13 @@ static REWRITERS: LazyLock<[Rewriter; 2]> = LazyLock::new(|| {
         streams: Retention::new(5, 5).expect("within the limits"),
         ..SourceDialect::default()
     };
-    let rules = Rules { max_bulk: 64, is_cluster: true, is_divided: true, has_standalone_port: true };
+    let rules = Rules {
+        max_bulk: 64,
+        takes_many_arguments: false,
+        is_cluster: true,
+        is_divided: true,
+        has_standalone_port: true,
+    };
     [
         Rewriter::new(Shards::one(), &[ALL_SLOTS], Dialect::Redis).with_source(source.clone()),
         Rewriter::new(two, &[100..=16383], Dialect::Slotcast).with_source(source).with_rules(Some(rules)),
