@@ -236,8 +236,7 @@ impl Examiner {
         let nodes = self.ask_all(&before).await;
         // What has become known while they were asked counts, unless nobody was known to ask.
         let view = self.context.view().filter(|_| !before.topology.nodes.is_empty()).unwrap_or(before);
-        self.context
-            .is_arriving(&view)
+        (self.context.is_arriving(&view) || self.context.has_just_come(&view))
             .then(|| examine_on_arrival(&view, &nodes))
             .flatten()
             .unwrap_or_else(|| examine(&view, &nodes))
