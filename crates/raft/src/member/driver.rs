@@ -279,11 +279,17 @@ impl Driver {
         inside.log.pending.has_kept(None).then_some(due + delay)
     }
 
-    /// The time now. If that is much later than `expected`, this thread or its machine was paused.
+    /// The time now. If that is much later than `expected`, this thread or its machine was paused, which puts an election off.
     fn note_pause(&mut self, expected: Instant) -> Instant {
         let now = Instant::now();
-        if now > expected + self.inside.options.timing.election_min / 2 {
-            self.succession.resume(self.inside.inbox.heard(), now);
+        let noticeable = self.inside.options.timing.election_min / 2;
+        if now > expected + noticeable {
+            let heard = self.inside.inbox.heard();
+            self.succession.resume(heard, now);
+            // Also a member that is nearly due, or it would overtake those that should go first.
+            if self.due(now).is_some_and(|due| due <= now + noticeable) {
+                self.succession.scatter(heard, now + draw(Duration::ZERO, noticeable));
+            }
         }
         now
     }

@@ -12,6 +12,9 @@
 //!
 //! A follower that has not run for a while cannot tell whether its leader was silent: messages may wait in its sockets, or the
 //! whole machine was paused, the leader included. So after a pause of its own it waits once more before it stands on silence.
+//!
+//! A pause of the whole machine also undoes the turns and the random waits: all followers whose time came during it would stand at its
+//! end, and split the vote. So they are scattered over a short while after it.
 
 use std::time::Duration;
 
@@ -48,6 +51,8 @@ pub struct Succession {
     unled: u32,
     /// When its last pause that counts ended, and how many there have been since the leader was heard.
     resumed: (Instant, u32),
+    /// It does not stand before this. Later than `tried` if a pause has put the next attempt off.
+    scattered: Instant,
 }
 
 /// What the bus knows about the leader's node.
@@ -64,7 +69,15 @@ pub struct Link {
 impl Succession {
     /// Of a member that starts `now`. `patience`: random.
     pub fn new(now: Instant, patience: Duration) -> Succession {
-        Succession { link: None, broke: None, tried: now, patience, unled: 0, resumed: (now, 0) }
+        Succession {
+            link: None,
+            broke: None,
+            tried: now,
+            patience,
+            unled: 0,
+            resumed: (now, 0),
+            scattered: now,
+        }
     }
 
     /// Notes how the leader's node is connected now. A process that was killed and started again answers, over another
@@ -86,7 +99,7 @@ impl Succession {
         let led_until = state.leader.map_or(self.tried, |_| (heard + lease).max(self.resumed.0));
         let silent = led_until.max(self.tried) + self.patience;
         let turn = self.turn(me, state, heard, lease).unwrap_or(silent);
-        (!state.am_leader).then(|| turn.min(silent))
+        (!state.am_leader).then(|| turn.min(silent).max(self.scattered))
     }
 
     /// When a round may be given up in which this member's vote was synced at `voted_at`, on a disk whose syncs take `sync`.
@@ -117,9 +130,18 @@ impl Succession {
         }
     }
 
+    /// A pause has lasted until about its time to stand, so it waits until `until`, which is random. An attempt is put off only once, or a
+    /// member that is always late would never stand.
+    pub fn scatter(&mut self, heard: Instant, until: Instant) {
+        if self.scattered <= self.tried.max(heard) {
+            self.scattered = until;
+        }
+    }
+
     /// It stands now. `patience`: random.
     pub fn note(&mut self, now: Instant, patience: Duration) {
         (self.tried, self.patience) = (now, patience);
+        self.scattered = now;
     }
 
     /// It has voted, for itself or another: a term has begun that nobody leads yet. A vote for nobody only answers a member in
@@ -216,6 +238,19 @@ mod tests {
         succession.look(link(1, true), now);
         succession.voted(false, now, PATIENCE);
         assert_eq!(succession.due(6, &nobody, now, LEASE), Some(now + PATIENCE), "somebody has led");
+    }
+
+    #[test]
+    fn pauses_put_each_attempt_off_only_once() {
+        let heard = Instant::now();
+        let mut succession = looking(link(1, false), heard);
+        let [first, second, third] = [2, 4, 6].map(|seconds| heard + Duration::from_secs(seconds));
+        succession.scatter(heard, first);
+        succession.scatter(heard, second);
+        assert_eq!(succession.due(6, &state(), heard, LEASE), Some(first));
+        succession.voted(false, first - MARGIN, PATIENCE);
+        succession.scatter(heard, third);
+        assert_eq!(succession.due(6, &state(), heard, LEASE), Some(third));
     }
 
     #[test]

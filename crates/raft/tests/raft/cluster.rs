@@ -16,7 +16,7 @@ use slotcast_net::bus::secret::Secret;
 use slotcast_net::bus::simulated::Network;
 use slotcast_net::bus::transport::{Tcp, Transport};
 use slotcast_raft::group::Group;
-use slotcast_raft::groups::Groups;
+use slotcast_raft::groups::{Groups, seed_elections};
 use slotcast_raft::machine::{Cut, Machine, Stager, TooNew, gathering};
 use slotcast_raft::proposal::{Outcome, Proposal};
 use slotcast_raft::state::{GroupOptions, GroupState, Member, Timing};
@@ -78,7 +78,9 @@ pub fn host_of(member: MemberId) -> SocketAddr {
     host(member as u8 - 10)
 }
 
+/// A simulated network. `seed` also decides this thread's elections, so that a test in virtual time replays.
 pub fn network(seed: u64) -> Network {
+    seed_elections(seed);
     Network::within_runtime(seed)
 }
 

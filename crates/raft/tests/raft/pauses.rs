@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use slotcast_base::id::MemberId;
-use slotcast_raft::groups::seed_elections;
 use slotcast_raft::proposal::Outcome;
 use tokio::time::{advance, sleep};
 
@@ -20,7 +19,6 @@ fn others(leader: MemberId) -> Vec<MemberId> {
 }
 
 async fn all_pause_together(seed: u64) {
-    seed_elections(seed);
     let network = network(seed);
     let cluster = Cluster::start_on(Some(&network), 1 << 20).await;
     let leader = cluster.leader(&MEMBERS).await;
@@ -43,24 +41,31 @@ fn a_pause_of_all_members_at_once_causes_no_election() {
     (1..=5).for_each(|seed| in_virtual_time(all_pause_together(seed)));
 }
 
-#[test]
-fn members_that_pause_again_and_again_still_replace_a_silent_leader() {
-    in_virtual_time(async {
-        let network = network(1);
-        let cluster = Cluster::start_on(Some(&network), 1 << 20).await;
-        let leader = cluster.leader(&MEMBERS).await;
-        sleep(Duration::from_secs(1)).await;
-        // Its node goes on answering, so only the silence tells.
-        leader.shutdown().await;
-        let followers = others(leader.member());
-        let is_led = || followers.iter().any(|id| cluster.group(*id).state().borrow().am_leader);
-        for _ in 0..20 {
-            advance(PAUSE).await;
-            sleep(HEAD_START).await;
-            if is_led() {
-                return;
+/// How many terms it takes to replace a silent leader while the machine pauses again and again.
+async fn terms_until_replaced(seed: u64) -> u64 {
+    let network = network(seed);
+    let cluster = Cluster::start_on(Some(&network), 1 << 20).await;
+    let leader = cluster.leader(&MEMBERS).await;
+    sleep(Duration::from_secs(1)).await;
+    let before = leader.state().borrow().term;
+    // Its node goes on answering, so only the silence tells.
+    leader.shutdown().await;
+    for _ in 0..20 {
+        advance(PAUSE).await;
+        sleep(HEAD_START).await;
+        for id in others(leader.member()) {
+            let state = cluster.group(id).state().borrow().clone();
+            if state.am_leader {
+                return state.term - before;
             }
         }
-        panic!("nobody has taken over");
-    });
+    }
+    panic!("seed {seed}: nobody has taken over");
+}
+
+#[test]
+fn members_that_pause_again_and_again_still_replace_a_silent_leader() {
+    let terms: Vec<u64> = (1..=20).map(|seed| in_virtual_time(terms_until_replaced(seed))).collect();
+    let split_votes: u64 = terms.iter().map(|terms| terms - 1).sum();
+    assert!(split_votes <= 5, "members stand together after a pause: {terms:?}");
 }
