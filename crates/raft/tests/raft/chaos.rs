@@ -17,7 +17,6 @@ use rand::{RngExt, SeedableRng};
 use slotcast_base::id::MemberId;
 use slotcast_net::bus::simulated::Network;
 use slotcast_raft::group::Group;
-use slotcast_raft::groups::seed_elections;
 use slotcast_raft::proposal::Outcome;
 use slotcast_raft::state::GroupState;
 use tokio::time::{Instant, sleep, timeout};
@@ -180,7 +179,6 @@ async fn replace(world: &Shared, victim: usize) {
 }
 
 async fn story(seed: u64) -> String {
-    seed_elections(seed);
     let network = network(seed);
     let cluster = Cluster::start_on(Some(&network), LOG).await;
     cluster.leader(&[11, 12, 13]).await; // Formed: nobody can be lost who alone knows of the group.

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use slotcast_raft::groups::seed_elections;
 use slotcast_raft::proposal::Outcome;
 use tokio::time::sleep;
 
@@ -11,7 +10,6 @@ use crate::cluster::{Cluster, becomes, host_of, in_virtual_time, network, number
 /// The successor is lost before its follower has caught up. Only the old leader can be elected then, and it stands only once that
 /// follower has told it of the later term.
 async fn successor_is_lost(seed: u64) {
-    seed_elections(seed);
     let network = network(seed);
     let cluster = Cluster::start_on(Some(&network), 1 << 20).await;
     let old = cluster.leader(&[11, 12, 13]).await;

@@ -15,7 +15,7 @@ use slotcast_net::bus::secret::Secret;
 use slotcast_net::bus::simulated::Network;
 use slotcast_net::bus::transport::Tcp;
 use slotcast_raft::group::Group;
-use slotcast_raft::groups::{Groups, seed_elections};
+use slotcast_raft::groups::Groups;
 use slotcast_raft::proposal::{Outcome, Proposal};
 use slotcast_raft::wal::disk::Disk;
 use slotcast_raft::wal::record::{Kind, Record};
@@ -65,7 +65,6 @@ impl Machines {
     }
 
     pub async fn start_on(seed: u64, sync: Sync, mount: Mount) -> Machines {
-        seed_elections(seed);
         let (disks, lives) = Default::default();
         let mut machines =
             Machines { network: network(seed), disks, mount, starts: 0, boots: [1; 4], sync, lives };

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use slotcast_base::id::MemberId;
-use slotcast_raft::groups::seed_elections;
 use slotcast_raft::proposal::Outcome;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -16,7 +15,6 @@ const DELAY: Duration = Duration::from_millis(290);
 /// committed; the leader tells the other follower, and then that one's answer to the *entry* comes. It says nothing of
 /// what was sent later.
 async fn late_answers(seed: u64) {
-    seed_elections(seed);
     let network = network(seed);
     let cluster = Cluster::start_on(Some(&network), 1 << 20).await;
     let old = cluster.leader(&[11, 12, 13]).await;

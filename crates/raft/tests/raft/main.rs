@@ -25,7 +25,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use slotcast_base::id::MemberId;
-use slotcast_raft::groups::seed_elections;
 use slotcast_raft::proposal::{Outcome, Proposal};
 use slotcast_raft::state::{GroupError, GroupOptions, Timing};
 use tokio::sync::oneshot;
@@ -232,7 +231,6 @@ async fn a_stalled_follower_keeps_no_log_alive_and_gets_a_snapshot_when_it_is_ba
 
 /// Runs writes, cuts the leader off in the middle, mends; what happened as text, with the virtual time.
 async fn partition_story(seed: u64) -> String {
-    seed_elections(seed);
     let network = network(seed);
     let cluster = Cluster::start_on(Some(&network), 1 << 20).await;
     let old = cluster.leader(&[11, 12, 13]).await;

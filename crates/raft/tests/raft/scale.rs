@@ -8,7 +8,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use slotcast_base::id::{GroupId, MemberId};
 use slotcast_raft::group::Group;
-use slotcast_raft::groups::seed_elections;
 use slotcast_raft::proposal::Outcome;
 use slotcast_raft::state::{GroupOptions, Member, Timing};
 use tokio::time::{Instant, sleep};
@@ -76,7 +75,6 @@ fn the_same_holds_of_a_hundred_nodes() {
 }
 
 fn lose_one_of(count: usize) {
-    seed_elections(1);
     in_virtual_time(async {
         let network = network(1);
         let mut nodes = Vec::new();

@@ -7,7 +7,6 @@ use bytes::{Buf, Bytes};
 use parking_lot::Mutex;
 use slotcast_net::bus::simulated::Network;
 use slotcast_raft::group::Group;
-use slotcast_raft::groups::seed_elections;
 use slotcast_raft::machine::{Cut, InstallError, Local, Machine, Staged, Stager, TooNew};
 use slotcast_raft::state::{GroupOptions, Timing};
 use slotcast_raft::wal::disk::Disk;
@@ -109,7 +108,6 @@ struct Three {
 impl Three {
     /// The first member leads, and has begun to send the third a snapshot. The second keeps `second_log` bytes of its log.
     async fn in_a_transfer(seed: u64, has_files: bool, second_log: usize) -> Three {
-        seed_elections(seed);
         let (network, mut nodes, mut members) = (network(seed), Vec::new(), Vec::new());
         for (n, log_bytes) in (1..).zip([64 << 10, second_log, 64 << 10]) {
             let node = Node::start(n, Some(&network)).await;
