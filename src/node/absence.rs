@@ -12,7 +12,6 @@ use slotcast_base::id::NodeId;
 use slotcast_base::time::Millis;
 use slotcast_base::version;
 use slotcast_net::bus::Bus;
-use slotcast_session::shared::outage::is_cut_off;
 use slotcast_shard::log::piece::OUTCOME_TIMEOUT;
 use slotcast_topology::view::View;
 use tokio::time::{sleep, sleep_until};
@@ -59,7 +58,7 @@ pub async fn watch(server: Arc<Server>, bus: Bus) -> Option<()> {
     let context = server.context.clone();
     let mut routes = server.routes.clone()?;
     // Nobody can give up a node that has yet to arrive.
-    while is_cut_off(&*context.view()?) {
+    while context.view()?.is_cut_off() {
         routes.changed().await.ok()?;
     }
     let mut watch = Watch {
@@ -152,7 +151,7 @@ async fn was_cut_off(server: &Server, bus: &Bus, view: &View, refusal: &Refusal)
         refusal.has_missed_too(opinion.map(|opinion| opinion.reached_for)).then_some(*node)
     });
     let unreachable = join_all(missing).await.into_iter().flatten().collect();
-    is_cut_off(&View { unreachable, ..view.clone() })
+    View { unreachable, ..view.clone() }.is_cut_off()
 }
 
 /// What is known when a leader has refused the writes of a present or recent master.
@@ -230,7 +229,7 @@ impl Watch {
             self.master_until = 0;
         }
         let mut leaders = view.topology.shards.keys().filter_map(|shard| view.master(*shard));
-        if is_cut_off(&view) || leaders.any(|leader| view.unreachable.contains(&leader)) {
+        if view.is_cut_off() || leaders.any(|leader| view.unreachable.contains(&leader)) {
             self.hindered_until = self.awake + patience(&server);
         }
         if is_master(&server, &view) {
@@ -242,7 +241,7 @@ impl Watch {
         let is_exposed =
             self.awake < self.master_until.min(self.hindered_until) && !view.stopping.contains(&view.me);
         let since = self.cut_since.unwrap_or(self.awake.saturating_sub(LEASE));
-        self.cut_since = (is_exposed && is_cut_off(&view)).then_some(since);
+        self.cut_since = (is_exposed && view.is_cut_off()).then_some(since);
         server.fence.renew(self.awake + LEASE, if is_exposed { view.unreachable.len() } else { 0 });
         self.as_master = is_exposed.then_some(view);
     }

@@ -40,9 +40,12 @@ pub fn run(mut config: Config) -> Result<(), String> {
             _ = signals.any() => return Ok(()),
         }
         let config = Arc::new(config);
-        descriptors::share_out(&config);
+        let descriptors = descriptors::Reserve::make(config.clone());
         let system = System::start(config.clone())?;
         let node = Node::start(config.clone(), &system, rand::random(), &mut signals).await?;
+        if let Some(task) = &node.cluster {
+            tokio::spawn(descriptors.follow(task.cluster.topology()));
+        }
         tell_ready(&config.startup);
         until_stopped(&node, signals).await.keep_until_exit();
         info!("bye");

@@ -11,14 +11,15 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use slotcast_base::id::GroupId;
+use slotcast_cluster::Cluster;
 use slotcast_raft::wal::flush::Condition;
 use slotcast_session::context::Context;
 use slotcast_session::shared::outage::Outage;
 use slotcast_session::shared::serving::MEETING;
 use slotcast_shard::log::piece::OUTCOME_TIMEOUT;
 use slotcast_topology::Shard;
+use slotcast_topology::bulletin::Offer;
 use slotcast_topology::view::View;
-use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use tracing::{info, warn};
 
@@ -28,6 +29,24 @@ const LOOK: Duration = Duration::from_millis(100);
 const MARGIN: Duration = Duration::from_secs(1);
 /// No failover keeps a leader without a majority for so long.
 const OVERDUE: Duration = Duration::from_secs(3);
+
+/// The other nodes are told of a shard that has been lacking for so long, and so hear nothing of an ordinary failover.
+const NEWSWORTHY: Duration = Duration::from_secs(1);
+
+/// For how long something has been true of each shard without a break.
+#[derive(Default)]
+struct Spells(BTreeMap<GroupId, Duration>);
+
+impl Spells {
+    fn look(&mut self, shards: impl IntoIterator<Item = GroupId>, passed: Duration) {
+        let lasted = |shard| self.0.get(&shard).map_or(Duration::ZERO, |before| *before + passed);
+        self.0 = shards.into_iter().map(|shard| (shard, lasted(shard))).collect();
+    }
+
+    fn reaching(&self, length: Duration) -> BTreeSet<GroupId> {
+        self.0.iter().filter(|(_, lasted)| **lasted >= length).map(|(shard, _)| *shard).collect()
+    }
+}
 
 /// What is remembered between two looks.
 #[derive(Default)]
@@ -39,6 +58,9 @@ struct Watch {
     /// How much of the time to meet the other nodes is used up.
     meeting: Duration,
     without_majority_since: BTreeMap<GroupId, Instant>,
+    lacking: Spells,
+    /// Counted for each shard, so that failovers which follow each other do not add up.
+    better_elsewhere: Spells,
 }
 
 impl Watch {
@@ -56,15 +78,31 @@ impl Watch {
             self.was_to_stay = Some(stays);
         }
         self.lasted = seen.map_or(Duration::ZERO, |_| self.lasted + passed);
+        self.lacking.look(topology.shards.keys().copied().filter(|shard| view.lacks(*shard)), passed);
+        self.better_elsewhere.look(view.served_better_elsewhere(), passed);
+        let is_outdone = !self.better_elsewhere.reaching(grace).is_empty();
         let is_here =
             |shard: &Shard| shard.copies.contains_key(&view.me) || shard.leaving.contains_key(&view.me);
         match self.was_to_stay {
             Some(false) if !topology.shards.values().any(is_here) => Some(Outage::Removed),
             _ if has_disk_failed => Some(Outage::DiskFailed),
             _ if self.lasted > grace => seen,
+            _ if is_outdone => Some(Outage::Outdone),
             // At once, while it can still answer what its clients have begun.
             Some(_) if !stays => Some(Outage::Leaving),
             _ => None,
+        }
+    }
+
+    /// What to tell the other nodes after a look that has found this `outage`.
+    fn offer(&self, outage: Option<Outage>, grace: Duration) -> Offer {
+        match outage {
+            None => Offer::AllBut(self.lacking.reaching(NEWSWORTHY)),
+            // After an outage of all nodes the first one back must not take the master's place.
+            Some(Outage::CutOff | Outage::Leaderless) if self.better_elsewhere.reaching(grace).is_empty() => {
+                Offer::Nothing
+            }
+            Some(_) => Offer::Elsewhere,
         }
     }
 
@@ -92,12 +130,9 @@ impl Watch {
     }
 }
 
-/// Watches for ever. `routes` changes with the view; `disk` says how the write-ahead log is, if there is one.
-pub async fn watch(
-    context: Arc<Context>,
-    mut routes: watch::Receiver<u64>,
-    disk: Option<watch::Receiver<Condition>>,
-) {
+/// Watches for ever.
+pub async fn watch(context: Arc<Context>, cluster: Arc<Cluster>) {
+    let (mut routes, disk) = (cluster.changed(), cluster.disk());
     let (mut watch, mut declared, mut looks) = (Watch::default(), None, interval(LOOK));
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut users = context.users.changes();
@@ -119,10 +154,12 @@ pub async fn watch(
         let has_disk_failed =
             disk.as_ref().is_some_and(|disk| matches!(*disk.borrow(), Condition::Failed(_)));
         let outage = watch.look(&view, has_disk_failed, passed, grace);
+        // First, so that this node's own Sentinel names another to the clients that it closes.
+        cluster.offer(watch.offer(outage, grace));
         match (std::mem::replace(&mut declared, outage), outage) {
             (before, Some(outage)) if before != Some(outage) => declare(&context, outage),
             (_, Some(Outage::Leaving)) | (None, None) => {}
-            (_, Some(_)) => close_latecomers(&context, grace),
+            (_, Some(outage)) => close_latecomers(&context, outage, grace),
             (Some(_), None) => {
                 observations.outage.set(None, Instant::now());
                 info!("this node can serve clients");
@@ -131,17 +168,22 @@ pub async fn watch(
     }
 }
 
+/// Whether subscribers at the other ports may stay. They would only come back to the same node, which hears most others.
+fn is_heard_in(outage: Outage) -> bool {
+    matches!(outage, Outage::Leaving | Outage::Outdone)
+}
+
 /// Begins an outage.
 fn declare(context: &Context, outage: Outage) {
     let send_away = || {
         let mut clients = context.clients.list();
         clients.retain(|client| {
             let profile = client.profile.lock();
-            profile.port.standalone || profile.is_subscriber() && outage != Outage::Leaving
+            profile.port.standalone || profile.is_subscriber() && !is_heard_in(outage)
         });
         for client in &clients {
             // A node that still reaches the leaders can answer what its clients have begun.
-            let can_answer = !matches!(outage, Outage::CutOff | Outage::Leaderless);
+            let can_answer = !matches!(outage, Outage::CutOff | Outage::Leaderless | Outage::Outdone);
             if can_answer && !client.profile.lock().port.sentinel { client.dismiss() } else { client.kill() }
         }
         clients.len()
@@ -158,11 +200,14 @@ fn declare(context: &Context, outage: Outage) {
 
 /// Who connects during an outage is closed by its first request for keys or messages, so that operators can still ask what is wrong.
 /// This closes those that have come to wait or listen all the same, as subscribers at the other ports do.
-fn close_latecomers(context: &Context, grace: Duration) {
+fn close_latecomers(context: &Context, outage: Outage, grace: Duration) {
     let now = context.clock.now();
     for client in context.clients.list() {
         let profile = client.profile.lock();
-        let listens = profile.is_subscriber() || profile.port.standalone && profile.blocked;
+        let listens = match profile.port.standalone {
+            true => profile.is_subscriber() || profile.blocked,
+            false => profile.is_subscriber() && !is_heard_in(outage),
+        };
         drop(profile);
         if listens
             && !client.is_dismissed()

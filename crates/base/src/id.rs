@@ -14,6 +14,8 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// Bytes in a node id.
 pub const NODE_ID_LEN: usize = 20;
+/// Nodes in a cluster; a further one is refused. Each keeps connections to all others.
+pub const MAX_NODES: usize = 256;
 
 /// A node: 160 random bits, written as 40 hexadecimal digits (the form Redis Cluster uses, `CLUSTER MYID`).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -107,10 +107,6 @@ pub struct Metrics {
     pub messages_dropped: Counter,
     /// Milliseconds that shards were without a leader, added up, as far as this node knew.
     pub leaderless_millis: Counter,
-    /// Messages to other nodes.
-    pub bus_messages_sent: Counter,
-    /// Messages from other nodes.
-    pub bus_messages_received: Counter,
 }
 
 impl Metrics {
@@ -164,8 +160,6 @@ impl Metrics {
             &self.evicted_clients,
             &self.messages_dropped,
             &self.leaderless_millis,
-            &self.bus_messages_sent,
-            &self.bus_messages_received,
         ];
         counters.iter().for_each(|counter| counter.reset());
         self.errors.0.lock().clear();

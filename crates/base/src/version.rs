@@ -260,6 +260,13 @@ pub const MIXED_BATCHES: u16 = 8;
 /// The script cache, its snapshots and migrations (`Piece::Script`) tell loaded scripts from the texts of `EVAL`.
 pub const SCRIPT_ORIGINS: u16 = 8;
 
+// Version 8: the cluster
+
+/// Nodes tell each other what they lead and what they lack.
+pub const BULLETINS: u16 = 8;
+/// A node tracks keys of shards that it has no replica of, so the Sentinels' master needs none of the first shard.
+pub const MASTER_OF_ANY_SHARD: u16 = 8;
+
 // Version 8: requests
 
 /// A client's request may have more than 1,048,576 arguments. Only the tools ask: nodes of any version apply such a request.

@@ -8,6 +8,7 @@
 
 mod announcing;
 mod arranging;
+mod bulletins;
 pub mod directory;
 mod disk_watch;
 pub mod draining;
@@ -44,6 +45,7 @@ use slotcast_raft::groups::Groups;
 use slotcast_raft::wal::flush::Condition;
 use slotcast_raft::wal::log::Wal;
 use slotcast_topology::Topology;
+use slotcast_topology::bulletin::Offer;
 use slotcast_topology::change::Change;
 use slotcast_topology::gathering::Gathering;
 use slotcast_topology::view::{Past, View};
@@ -114,7 +116,8 @@ impl Cluster {
             identity.forget(false).await;
         }
         service::serve(&identity);
-        let view_publisher = Arc::new(ViewPublisher::new(bus, topology, identity.waits(), past));
+        let view_publisher = Arc::new(ViewPublisher::new(bus.clone(), topology, identity.waits(), past));
+        bulletins::serve(&bus, &view_publisher);
         let (open, opened) = watch::channel(OpenShards::default());
         let shards = Shards {
             identity: identity.clone(),
@@ -133,6 +136,7 @@ impl Cluster {
         let mut tasks = Tasks::default();
         let follower = view_publisher.clone();
         tasks.spawn(async move { follower.follow().await });
+        tasks.spawn(bulletins::listen(bus, view_publisher.clone()));
         if let Some(wal) = groups.wal() {
             tasks.spawn(disk_watch::watch_own(wal, groups.clone(), identity.clone()));
         }
@@ -233,6 +237,11 @@ impl Cluster {
             revived if revived.is_empty() => go_alone(&self.identity, region, now).await,
             revived => Ok(revived),
         }
+    }
+
+    /// Tells the other nodes what this one's clients get.
+    pub fn offer(&self, offer: Offer) {
+        self.view_publisher.offer(offer);
     }
 
     /// Has those try again who wait for other routes: something else has changed that they were refused for.

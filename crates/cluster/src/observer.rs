@@ -26,7 +26,8 @@ pub async fn observe(group: Group, view_publisher: Arc<ViewPublisher>, timing: T
         };
         let now = Instant::now();
         let lapsed = lapse.is_over(!leads || lease.is_valid(now), now, timing.election_max);
-        view_publisher.observe(group.id(), Some(SeenLeadership { term, leader, serving: leads && !lapsed }));
+        let leadership = SeenLeadership { term, leader, serving: leads && !lapsed };
+        view_publisher.observe(group.id(), Some((group.member(), leadership)));
         if let Some(line) = chronicle.note(term, leader, seen.me, &seen.unreachable, now) {
             tracing::info!("{line}");
         }

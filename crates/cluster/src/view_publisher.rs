@@ -1,4 +1,4 @@
-//! Publishes the view this node routes by: the topology, what its own members see, who answers on the bus.
+//! Publishes the view this node routes by: the topology, what its own members see, who answers on the bus and what they say.
 //!
 //! To answer is not enough: a node that was restarted answers within milliseconds, but it has lost what the
 //! topology says it has until the cluster lets it in anew. So each node that answers is asked which life
@@ -11,11 +11,12 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use futures::future::join_all;
 use parking_lot::Mutex;
-use slotcast_base::id::{GroupId, NodeId};
+use slotcast_base::id::{GroupId, MemberId, NodeId};
 use slotcast_net::bus::Bus;
 use slotcast_net::bus::call::Peer;
+use slotcast_topology::bulletin::{Bulletin, Lead, Offer, newest_leads};
 use slotcast_topology::view::{Past, SeenLeadership, View};
-use slotcast_topology::{Node, Topology};
+use slotcast_topology::{Leadership, Node, Topology};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
@@ -28,6 +29,8 @@ const ASK_AGAIN: Duration = Duration::from_millis(100);
 #[derive(Default)]
 struct Facts {
     observed: BTreeMap<GroupId, SeenLeadership>,
+    /// This node's is among them.
+    bulletins: BTreeMap<NodeId, Arc<Bulletin>>,
     /// Nodes that said who they are: their incarnation, and at which connection they were asked.
     lives: BTreeMap<NodeId, (u64, u64)>,
 }
@@ -41,6 +44,7 @@ pub struct ViewPublisher {
     facts: Mutex<Facts>,
     view: Arc<ArcSwap<View>>,
     changes: watch::Sender<u64>,
+    own_bulletin: watch::Sender<Arc<Bulletin>>,
 }
 
 impl ViewPublisher {
@@ -54,7 +58,7 @@ impl ViewPublisher {
         let view = View { past, ..View::new(bus.me(), topology.borrow().clone()) };
         let view = Arc::new(ArcSwap::from_pointee(view));
         let (facts, changes) = (Mutex::default(), watch::Sender::new(0));
-        ViewPublisher { bus, topology, waits, facts, view, changes }
+        ViewPublisher { bus, topology, waits, facts, view, changes, own_bulletin: watch::Sender::default() }
     }
 
     /// Where the current view is found.
@@ -67,16 +71,54 @@ impl ViewPublisher {
         self.changes.subscribe()
     }
 
-    /// What this node's member of a group sees now; `None`: it has none any more.
-    pub fn observe(&self, group: GroupId, seen: Option<SeenLeadership>) {
+    /// What this node says of itself.
+    pub fn own_bulletin(&self) -> watch::Receiver<Arc<Bulletin>> {
+        self.own_bulletin.subscribe()
+    }
+
+    /// This node's member of a group, and what it sees now; `None`: it has none any more.
+    pub fn observe(&self, group: GroupId, sight: Option<(MemberId, SeenLeadership)>) {
         let mut facts = self.facts.lock();
-        let before = match seen {
-            Some(seen) => facts.observed.insert(group, seen),
+        let before = match sight {
+            Some((_, seen)) => facts.observed.insert(group, seen),
             None => facts.observed.remove(&group),
         };
-        if before != seen {
-            self.publish(&facts);
+        if before == sight.map(|(_, seen)| seen) {
+            return;
         }
+        self.amend_bulletin(&mut facts, |own| {
+            own.leads.remove(&group);
+            if let Some((member, seen)) = sight.filter(|(_, seen)| seen.serving) {
+                let leadership = Leadership { term: seen.term, node: self.bus.me() };
+                own.leads.insert(group, Lead { leadership, member });
+            }
+        });
+    }
+
+    /// What this node's clients get now.
+    pub fn offer(&self, offer: Offer) {
+        if self.own_bulletin.borrow().offer != offer {
+            self.amend_bulletin(&mut self.facts.lock(), |own| own.offer = offer);
+        }
+    }
+
+    fn amend_bulletin(&self, facts: &mut Facts, amend: impl FnOnce(&mut Bulletin)) {
+        let own = facts.bulletins.entry(self.bus.me()).or_default();
+        amend(Arc::make_mut(own));
+        let own = own.clone();
+        // First the view, so that this node routes by what it tells others.
+        self.publish(facts);
+        self.own_bulletin.send_if_modified(|told| std::mem::replace(told, own.clone()) != own);
+    }
+
+    /// What another node says now; `None`: it is not heard.
+    pub fn hear(&self, node: NodeId, bulletin: Option<Bulletin>) {
+        let mut facts = self.facts.lock();
+        match bulletin {
+            Some(bulletin) => facts.bulletins.insert(node, Arc::new(bulletin)),
+            None => facts.bulletins.remove(&node),
+        };
+        self.publish(&facts);
     }
 
     /// Publishes the same view once more.
@@ -152,11 +194,19 @@ impl ViewPublisher {
         let stopping = topology.nodes.keys().copied().filter(|id| self.bus.is_stopping(*id)).collect();
         let same =
             Arc::ptr_eq(&before.topology, &topology) && before.waits == waits && before.stopping == stopping;
-        if same && before.unreachable == unreachable && before.observed == facts.observed {
+        let same_facts = before.observed == facts.observed && before.bulletins == facts.bulletins;
+        if same && same_facts && before.unreachable == unreachable {
             return;
         }
-        let observed = facts.observed.clone();
-        let mut view = View { observed, unreachable, stopping, waits, ..View::new(before.me, topology) };
+        let mut view = View {
+            observed: facts.observed.clone(),
+            bulletins: facts.bulletins.clone(),
+            leads: newest_leads(&topology, &before.leads, facts.bulletins.values().map(Arc::as_ref)),
+            unreachable,
+            stopping,
+            waits,
+            ..View::new(before.me, topology)
+        };
         view.succeed(&before, Instant::now());
         tell(&before, &view);
         self.view.store(Arc::new(view));

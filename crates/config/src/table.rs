@@ -383,7 +383,7 @@ pub static DIRECTIVES: &[Directive] = &[
     live("cluster-slot-stats-enabled", All, "no", Field::YesNo(|s| &mut s.cluster_slot_stats_enabled),
         "yes: CLUSTER SLOT-STATS also tells the time and the bytes of each slot's requests. It costs nothing more."),
     live("cluster-require-full-coverage", Agreed, "yes", Field::YesNo(|s| &mut s.cluster_require_full_coverage),
-        "yes: no slot is served while some slot belongs to no shard. no: the others go on."),
+        "yes: a shard that is down makes cluster_state and /ready fail on every node. no: it does not. The other shards serve either way."),
     live("shutdown-timeout", All, "5", Field::Seconds(|s| &mut s.shutdown_timeout, 0, INT_MAX),
         "Seconds that a node which is told to stop (SIGTERM, SHUTDOWN) goes on serving while other replicas lack some of the \
          log, so that nobody notices its end. Nodes that don't answer are not waited for."),

@@ -10,6 +10,7 @@
 pub mod accounts;
 pub mod alone;
 pub mod arrangement;
+pub mod bulletin;
 pub mod capacity;
 pub mod change;
 pub mod copies;

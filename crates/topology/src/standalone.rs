@@ -6,7 +6,7 @@ use slotcast_base::id::{GroupId, NodeId};
 use slotcast_base::version;
 
 use crate::view::View;
-use crate::{Node, Topology};
+use crate::{Node, Shard, Topology};
 
 impl Topology {
     /// Records the Sentinels' master; whether that is news.
@@ -30,9 +30,19 @@ impl View {
         })
     }
 
+    /// Whether this node reaches no shard's majority, or lacks some shard's while most nodes are out of its reach.
+    pub fn is_cut_off(&self) -> bool {
+        let (nodes, shards) = (&self.topology.nodes, &self.topology.shards);
+        let reached = shards.keys().filter(|shard| self.reaches_quorum(**shard)).count();
+        let is_minority = 2 * nodes.keys().filter(|id| !self.unreachable.contains(id)).count() < nodes.len();
+        reached == 0 || reached < shards.len() && is_minority
+    }
+
     /// The node that Sentinels name as the master; none on a node that is cut off.
     pub fn sentinel_master(&self) -> Option<(NodeId, &Node)> {
-        self.topology.shards.keys().next().filter(|first| self.reaches_quorum(**first))?;
+        if self.is_cut_off() {
+            return None;
+        }
         self.master_candidates().into_iter().find(|(id, _)| !self.unreachable.contains(id))
     }
 
@@ -62,20 +72,28 @@ impl View {
             .filter_map(|id| Some((id, topology.nodes.get(&id)?)))
             .filter(|(_, node)| !node.standalone.are_none())
             .collect();
-        candidates.sort_by_key(|(id, _)| self.drawbacks(*id));
+        let voters = self.voters();
+        candidates.sort_by_cached_key(|(id, _)| self.drawbacks(*id, &voters));
         candidates
     }
 
     /// Whether a node would be named if it were the recorded master.
     pub fn would_keep_as_master(&self, node: NodeId) -> bool {
-        let is_as_good = |(named, _)| self.drawbacks(node) <= self.drawbacks(named);
+        let voters = self.voters();
+        let is_as_good = |(named, _)| self.drawbacks(node, &voters) <= self.drawbacks(named, &voters);
         self.is_available(node) && self.sentinel_master().is_some_and(is_as_good)
     }
 
-    /// The worst first. A node without a vote is in another region, or lacks the replica that tracking needs.
-    fn drawbacks(&self, node: NodeId) -> [bool; 3] {
-        let votes = self.topology.shards.values().next().is_some_and(|first| first.votes(node));
-        [self.stopping.contains(&node), !votes, self.topology.has_stale_name(node)]
+    /// The worst first. A node without a vote is in another region, or relays every request.
+    fn drawbacks(&self, node: NodeId, voters: &BTreeSet<NodeId>) -> [bool; 4] {
+        let has_stale_name = self.topology.has_stale_name(node);
+        [self.stopping.contains(&node), self.has_yielded(node), !voters.contains(&node), has_stale_name]
+    }
+
+    /// The nodes that vote in some shard. Earlier versions count only the first, and all Sentinels have to agree.
+    fn voters(&self) -> BTreeSet<NodeId> {
+        let counted = if self.topology.version < version::MASTER_OF_ANY_SHARD { 1 } else { usize::MAX };
+        self.topology.shards.values().take(counted).flat_map(Shard::voting).collect()
     }
 }
 

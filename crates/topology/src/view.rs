@@ -1,7 +1,7 @@
 //! What one node routes by: the topology, and what it knows itself about leaders and peers.
 //!
 //! The published leader of a shard is late by a round through the metadata group; a member of the shard's group
-//! knows earlier. The newer term wins. A view is immutable and replaced whole, so a request sees one moment.
+//! knows earlier, and so does a node that reaches the leader. The newer term wins. A view is immutable and replaced whole, so a request sees one moment.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -10,6 +10,7 @@ use std::sync::atomic::AtomicBool;
 use slotcast_base::id::{GroupId, NodeId};
 use tokio::time::Instant;
 
+use crate::bulletin::{Bulletin, Lead};
 use crate::{Leadership, Shard, Topology};
 
 /// One node's view of the cluster at one moment.
@@ -22,6 +23,10 @@ pub struct View {
     /// What this node's own members of the shards' groups say: the last known leader, and whether it still is one
     /// (false: the term has moved on, or the leader was lost, and no new one is known).
     pub observed: BTreeMap<GroupId, SeenLeadership>,
+    /// What the nodes say of themselves, this one too. Those of earlier versions say nothing.
+    pub bulletins: BTreeMap<NodeId, Arc<Bulletin>>,
+    /// The newest leaders that bulletins have named.
+    pub leads: BTreeMap<GroupId, Lead>,
     /// Nodes that don't answer, or not as the incarnation the topology names.
     pub unreachable: BTreeSet<NodeId>,
     /// Nodes that stop in order, or have done so and are not back. This one may be among them.
@@ -90,6 +95,8 @@ impl View {
             me,
             topology,
             observed: BTreeMap::new(),
+            bulletins: BTreeMap::new(),
+            leads: BTreeMap::new(),
             unreachable: BTreeSet::new(),
             stopping: BTreeSet::new(),
             past: Past::default(),
@@ -105,10 +112,11 @@ impl View {
     /// The leader of a shard, though it may be gone: the newest known.
     pub fn master(&self, shard: GroupId) -> Option<NodeId> {
         let published = self.topology.shards.get(&shard)?.leadership;
-        let observed = self
-            .observed
-            .get(&shard)
-            .and_then(|seen| seen.leader.map(|node| Leadership { term: seen.term, node }));
+        // A replica has to hear its leader itself: its clients' writes are answered when it has applied them.
+        let observed = match self.observed.get(&shard) {
+            Some(seen) => seen.leader.map(|node| Leadership { term: seen.term, node }),
+            None => self.leads.get(&shard).map(|lead| lead.leadership),
+        };
         let newest = match (published, observed) {
             (Some(published), Some(observed)) if observed.term >= published.term => Some(observed),
             (Some(published), _) => Some(published),

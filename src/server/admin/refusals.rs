@@ -36,6 +36,9 @@ impl Refusals {
             Serving::Out(Outage::CutOff | Outage::Leaderless, _) => {
                 Some("sends its clients away, because it reaches no leader. Look at its network.")
             }
+            Serving::Out(Outage::Outdone, _) => Some(
+                "sends its clients away, because it misses a shard's leader that other nodes reach. Look at the network between them.",
+            ),
             Serving::Unknown => Some("has yet to catch up with its cluster. Wait for it."),
             // Health finds the causes of the other states in the topology, and in the reports on disks and replicas.
             _ => None,

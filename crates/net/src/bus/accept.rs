@@ -13,7 +13,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt};
 use parking_lot::RwLock;
-use slotcast_base::id::NodeId;
+use slotcast_base::id::{MAX_NODES, NodeId};
 use slotcast_base::time::Alarm;
 use slotcast_event_loop::class::Class;
 use slotcast_event_loop::stage::Stage;
@@ -36,7 +36,7 @@ const STRANGERS: usize = 256;
 /// ... and the time it has for that.
 const STRANGER_TIME: Duration = Duration::from_secs(2);
 /// Connections that other nodes hold here.
-const CONNECTIONS: usize = 1024;
+const CONNECTIONS: usize = 4 * MAX_NODES;
 /// The same for one node. It needs one a lane, and more while it doesn't know yet that old ones are dead. A node of format
 /// version 5 opens up to eight more.
 const CONNECTIONS_EACH: usize = 24;
@@ -153,7 +153,8 @@ impl Entrance {
 
     /// Answers a node's calls until the connection breaks.
     async fn answer(&self, halves: Halves, node: NodeId) -> io::Result<()> {
-        let (mut reader, mut writer) = (Reader::new(halves.0, self.room.clone()), Writer::new(halves.1));
+        let mut reader = Reader::new(halves.0, self.room.clone(), self.roster.clone());
+        let mut writer = Writer::new(halves.1, self.roster.clone());
         let mut answering: FuturesUnordered<Answering> = FuturesUnordered::new();
         // Answers have no queue: each is written when it is ready.
         let _listed = self.roster.enter(node, Direction::From, Arc::default());

@@ -232,7 +232,7 @@ impl Keeper {
     }
 
     async fn greet(&self) -> io::Result<(Reader, Writer, NodeId)> {
-        let Outgoing { transport, credentials, room, contacts, complaints, .. } = &*self.outgoing;
+        let Outgoing { transport, credentials, room, roster, contacts, complaints, .. } = &*self.outgoing;
         let peer = self.sight.addr;
         let mut halves = timeout(CONNECT_TIMEOUT, transport.connect(peer)).await??;
         let proven = credentials.introduce(&mut halves, self.sight.lane).await.map_err(|refusal| {
@@ -242,7 +242,8 @@ impl Keeper {
             io::Error::other(refusal)
         })?;
         contacts.note(Contact::Dialled { peer: peer.ip() });
-        Ok((Reader::new(halves.0, room.clone()), Writer::new(halves.1), proven.node))
+        let reader = Reader::new(halves.0, room.clone(), roster.clone());
+        Ok((reader, Writer::new(halves.1, roster.clone()), proven.node))
     }
 
     /// For `pause`, tells every call that there is no connection. `None`: nobody can call any more.

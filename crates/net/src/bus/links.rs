@@ -8,13 +8,15 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use slotcast_base::id::MAX_NODES;
 use tokio::time::Instant;
 
 use crate::bus::call::Lane;
 use crate::bus::link::Link;
 
-/// Connections to addresses that are kept; calls to further ones are refused.
-pub const MOST_KEPT: usize = 512;
+/// Connections to addresses that are kept; calls to further ones are refused. A node takes one for each lane, and one more while it
+/// is not where the topology has it.
+pub const MOST_KEPT: usize = 4 * MAX_NODES;
 /// Connections to other addresses: twice as many as there are joins answered at once. A further one takes the place of
 /// the one that was used the longest ago.
 const MOST_PASSING: usize = 128;

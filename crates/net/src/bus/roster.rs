@@ -1,4 +1,4 @@
-//! The bus's connections that are up, for CLUSTER LINKS. Nothing in the bus depends on it.
+//! The bus's connections that are up, for CLUSTER LINKS, and what they carry. Nothing in the bus depends on it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 
 use parking_lot::Mutex;
 use slotcast_base::id::NodeId;
+use slotcast_base::metrics::Counter;
 use slotcast_base::time::{Clock, Millis};
 
 /// Who has opened a connection.
@@ -29,6 +30,10 @@ pub struct Connections {
 /// A connection is listed for as long as it holds its [`Listed`].
 #[derive(Default)]
 pub struct Roster {
+    /// Frames to other nodes: calls, answers and pings.
+    pub sent: Counter,
+    /// Frames from them.
+    pub received: Counter,
     open: Mutex<BTreeMap<u64, Open>>,
     next: AtomicU64,
 }

@@ -13,6 +13,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
 use crate::bus::frame::{Frame, MAX_FRAME};
+use crate::bus::roster::Roster;
 
 /// Bytes asked of the socket at once, unless a frame under way needs more.
 const READ_SIZE: usize = 64 << 10;
@@ -58,12 +59,14 @@ pub struct Reader {
     taken: Option<OwnedSemaphorePermit>,
     /// Whether `input` was made for one long frame.
     is_fitted: bool,
+    roster: Arc<Roster>,
 }
 
 impl Reader {
     /// Reads from `half`.
-    pub fn new(half: Box<dyn AsyncRead + Send + Unpin>, room: Room) -> Reader {
-        Reader { half, input: BytesMut::with_capacity(READ_SIZE), room, taken: None, is_fitted: false }
+    pub fn new(half: Box<dyn AsyncRead + Send + Unpin>, room: Room, roster: Arc<Roster>) -> Reader {
+        let input = BytesMut::with_capacity(READ_SIZE);
+        Reader { half, input, room, taken: None, is_fitted: false, roster }
     }
 
     /// The next frame that has already come in, if a whole one has.
@@ -72,6 +75,7 @@ impl Reader {
             .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
         if frame.is_some() {
             self.taken = None;
+            self.roster.received.add(1);
         }
         Ok(frame)
     }
@@ -122,16 +126,18 @@ pub struct Writer {
     /// The parts that are not copied into `output`, each with its place there.
     shared: Vec<(usize, Bytes)>,
     progress: Arc<AtomicUsize>,
+    roster: Arc<Roster>,
 }
 
 impl Writer {
     /// Writes to `half`.
-    pub fn new(half: Box<dyn AsyncWrite + Send + Unpin>) -> Writer {
+    pub fn new(half: Box<dyn AsyncWrite + Send + Unpin>, roster: Arc<Roster>) -> Writer {
         Writer {
             half,
             output: BytesMut::with_capacity(WRITE_SIZE),
             shared: Vec::new(),
             progress: Arc::default(),
+            roster,
         }
     }
 
@@ -148,6 +154,7 @@ impl Writer {
 
     /// The same for a frame whose body goes on in further parts.
     pub async fn feed_parts(&mut self, frame: &Frame, rest: &[Bytes]) -> io::Result<()> {
+        self.roster.sent.add(1);
         frame.put_head(rest.iter().map(Bytes::len).sum(), &mut self.output);
         let least_shared = if self.half.is_write_vectored() { SHARED_PART } else { SEPARATE_PART };
         for part in frame.body().into_iter().chain(rest) {
@@ -223,7 +230,7 @@ mod tests {
     async fn begun(room: &Room) -> (Reader, DuplexStream) {
         let (end, mut other) = duplex(1 << 10);
         other.write_all(&(MAX_FRAME as u32).to_be_bytes()).await.unwrap();
-        let mut reader = Reader::new(Box::new(split(end).0), room.clone());
+        let mut reader = Reader::new(Box::new(split(end).0), room.clone(), Arc::default());
         reader.fill().await.unwrap();
         assert_eq!(reader.buffered().unwrap(), None);
         (reader, other)
@@ -252,13 +259,13 @@ mod tests {
         let parts = Vec::from_iter(sizes.zip(0..).map(|(size, byte)| Bytes::from(vec![byte; size])));
         let request = |body| Frame::Request { id: 1, service: 2, body };
         let write = async {
-            let mut writer = Writer::new(Box::new(end));
+            let mut writer = Writer::new(Box::new(end), Arc::default());
             writer.feed_parts(&request(parts[0].clone()), &parts[1..]).await.unwrap();
             writer.feed(&Frame::Ping).await.unwrap();
             writer.flush().await.unwrap();
         };
         let read = async {
-            let mut reader = Reader::new(Box::new(other), Room::new());
+            let mut reader = Reader::new(Box::new(other), Room::new(), Arc::default());
             let mut frames = Vec::new();
             while reader.fill().await.is_ok() {
                 frames.extend(std::iter::from_fn(|| reader.buffered().unwrap()));

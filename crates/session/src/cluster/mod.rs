@@ -166,7 +166,7 @@ fn info(
     reply: &mut Reply<'_>,
 ) -> Result<Verdict, CommandError> {
     let status = status::Status::of(context, &*view(context)?);
-    reply.verbatim("txt", status.text(&context.metrics).as_bytes());
+    reply.verbatim("txt", status.text(&context.links).as_bytes());
     Ok(Verdict::Replied)
 }
 

@@ -1,6 +1,6 @@
 //! CLUSTER INFO: does the cluster serve?
 
-use slotcast_base::metrics::Metrics;
+use slotcast_net::bus::roster::Roster;
 use slotcast_topology::view::View;
 use slotcast_wire::slot::SLOTS;
 use tokio::time::Instant;
@@ -10,6 +10,8 @@ use crate::context::Context;
 /// The figures of CLUSTER INFO.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Status {
+    /// Whether all slots are served, or as many as `cluster-require-full-coverage` asks for.
+    pub is_ok: bool,
     /// Slots that belong to a shard.
     pub assigned: usize,
     /// Of these, slots whose shard has a leader that answers and has a majority, or is being handed over; and a copy here if there should be one.
@@ -36,10 +38,13 @@ impl Status {
         let is_led = |shard| !context.is_leaderless(view, shard) || view.is_in_handover(shard, now);
         let served = |shard| is_led(shard) && view.has_copy(shard);
         let served = ranges.iter().filter(|range| served(range.shard));
+        let served = served.map(|range| usize::from(range.last - range.first) + 1).sum();
+        let has_started = || view.topology.shards.keys().all(|shard| view.has_copy(*shard));
         let masters = crate::cluster::masters::masters(view);
         Self {
+            is_ok: served == SLOTS || served > 0 && context.may_lack_shards(view) && has_started(),
             assigned: view.topology.slots.assigned(),
-            served: served.map(|range| usize::from(range.last - range.first) + 1).sum(),
+            served,
             nodes: view.topology.nodes.len().max(1),
             masters: masters.iter().filter(|master| !master.ranges.is_empty()).count(),
             shards: view.topology.shards.len(),
@@ -50,7 +55,7 @@ impl Status {
     }
 
     /// The lines.
-    pub fn text(&self, metrics: &Metrics) -> String {
+    pub fn text(&self, links: &Roster) -> String {
         let lines = [
             ("cluster_slots_assigned", self.assigned as u64),
             ("cluster_slots_ok", self.served as u64),
@@ -60,15 +65,15 @@ impl Status {
             ("cluster_size", self.masters as u64),
             ("cluster_current_epoch", self.epoch),
             ("cluster_my_epoch", self.epoch),
-            ("cluster_stats_messages_sent", metrics.bus_messages_sent.count()),
-            ("cluster_stats_messages_received", metrics.bus_messages_received.count()),
+            ("cluster_stats_messages_sent", links.sent.count()),
+            ("cluster_stats_messages_received", links.received.count()),
             ("total_cluster_links_buffer_limit_exceeded", 0),
         ];
         let waits = self.waits.iter().map(|waits| format!("cluster_waits_for:{waits}\r\n"));
         let (shards, version) = (self.shards, self.version);
         let own =
             format!("cluster_shards:{shards}\r\ncluster_version:{version}\r\n{}", waits.collect::<String>());
-        let state = if self.served == SLOTS { "ok" } else { "fail" };
+        let state = if self.is_ok { "ok" } else { "fail" };
         let lines = lines.map(|(name, value)| format!("{name}:{value}\r\n")).concat();
         format!("cluster_state:{state}\r\n{lines}{own}")
     }

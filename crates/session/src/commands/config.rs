@@ -90,6 +90,8 @@ fn reset_statistics(
     reply: &mut Reply<'_>,
 ) -> Result<Verdict, CommandError> {
     context.metrics.reset();
+    context.links.sent.reset();
+    context.links.received.reset();
     context.samples.traffic.reset();
     reply.ok();
     Ok(Verdict::Replied)

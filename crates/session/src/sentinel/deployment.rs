@@ -12,6 +12,7 @@ use tokio::time::Instant;
 use crate::Session;
 use crate::cluster::naming::Naming;
 use crate::context::Context;
+use crate::shared::outage::Outage;
 use crate::shared::serving::Serving;
 
 /// One port of a node.
@@ -75,13 +76,15 @@ impl Deployment {
 
         let serving = context.serving_in(&view);
         let outage = if let Serving::Out(_, since) = serving { Some(since) } else { None };
-        let known = view.sentinel_master().filter(|_| outage.is_none());
+        // A node that is outdone knows of a better one, and its view passes over those that have yielded.
+        let doubt = outage.filter(|_| !matches!(serving, Serving::Out(Outage::Outdone, _)));
+        let known = view.sentinel_master().filter(|_| doubt.is_none());
         let named = known.map(|(id, _)| id).or_else(|| likely_master(&view))?;
         if named == view.me && topology.epoch < context.observations.replaced_in.load(Relaxed) {
             return None;
         }
         let mut master = instance(named, topology.nodes.get(&named)?.standalone.data)?;
-        master.down_since = failures.master.into_iter().chain(outage).min();
+        master.down_since = failures.master.into_iter().chain(doubt).min();
 
         let mut replicas = Vec::new();
         for id in
@@ -89,7 +92,7 @@ impl Deployment {
         {
             let node = topology.nodes.get(&id).filter(|node| !node.standalone.sentinel.are_none());
             if let Some(mut replica) = node.and_then(|node| instance(id, node.replica_ports)) {
-                let own_outage = master.down_since.filter(|_| id == view.me);
+                let own_outage = master.down_since.or(outage).filter(|_| id == view.me);
                 replica.down_since =
                     failures.unavailable.get(&id).copied().into_iter().chain(own_outage).min();
                 replicas.push(replica);

@@ -19,6 +19,7 @@ impl Context {
         match view.leader(shard) {
             None => false,
             Some(leader) if leader == view.me => group.is_none_or(|group| !group.lease().is_valid(now)),
+            Some(leader) if view.denies_leading(leader, shard) => true,
             Some(_) => !view.reaches_quorum(shard) && group.is_none_or(|group| group.headless_for() > LATELY),
         }
     }

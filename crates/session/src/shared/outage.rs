@@ -12,10 +12,12 @@ use tokio::time::Instant;
 /// Why a node cannot serve.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outage {
-    /// See [`is_cut_off`].
+    /// See [`View::is_cut_off`].
     CutOff,
     /// No shard has a leader that it knows of. That is all it notices if only the other nodes' calls fail.
     Leaderless,
+    /// See [`View::served_better_elsewhere`].
+    Outdone,
     /// Its write-ahead log takes nothing until it is restarted.
     DiskFailed,
     /// It is being taken out of the cluster, or has to join it anew. Requests that still come are served or wait.
@@ -25,11 +27,10 @@ pub enum Outage {
 }
 
 impl Outage {
-    /// What a view shows. Every failover is one for a moment; a shard that is down while others serve is none, since no other node
-    /// could do better.
+    /// What a view shows. Every failover is one for a moment; a shard that is down while others serve is none.
     pub fn seen_in(view: &View) -> Option<Outage> {
         let is_leaderless = || view.topology.shards.keys().all(|shard| view.leader(*shard).is_none());
-        if is_cut_off(view) { Some(Outage::CutOff) } else { is_leaderless().then_some(Outage::Leaderless) }
+        if view.is_cut_off() { Some(Outage::CutOff) } else { is_leaderless().then_some(Outage::Leaderless) }
     }
 
     /// For clients and the log.
@@ -37,6 +38,7 @@ impl Outage {
         match self {
             Outage::CutOff => "it reaches no majority of its cluster",
             Outage::Leaderless => "it knows no leader of any shard",
+            Outage::Outdone => "it misses the leader of a shard that another node serves",
             Outage::DiskFailed => "its disk has failed",
             Outage::Leaving => "it is leaving its cluster, or joins it anew",
             Outage::Removed => "it has been removed from its cluster",
@@ -44,12 +46,9 @@ impl Outage {
     }
 }
 
-/// Whether a node reaches no shard's majority, or lacks some shard's while most nodes are out of its reach.
+/// See [`View::is_cut_off`].
 pub fn is_cut_off(view: &View) -> bool {
-    let (nodes, shards) = (&view.topology.nodes, &view.topology.shards);
-    let reached = shards.keys().filter(|shard| view.reaches_quorum(**shard)).count();
-    let is_minority = 2 * nodes.keys().filter(|id| !view.unreachable.contains(id)).count() < nodes.len();
-    reached == 0 || reached < shards.len() && is_minority
+    view.is_cut_off()
 }
 
 /// What the node has seen over time, which no single view shows.
@@ -97,6 +96,7 @@ impl Declared {
     pub fn current(&self, view: &View) -> Option<(Outage, Instant)> {
         match (*self.outage.lock())? {
             (Outage::CutOff | Outage::Leaderless, since) => Some((Outage::seen_in(view)?, since)),
+            (Outage::Outdone, _) if view.served_better_elsewhere().is_empty() => None,
             lasting => Some(lasting),
         }
     }

@@ -135,12 +135,21 @@ impl Context {
             group.is_within(FRESH, now)
                 || group.as_of().is_some_and(|as_of| now.saturating_duration_since(as_of) <= FRESH)
         };
+        let may_lack = self.may_lack_shards(view);
         view.topology.shards.keys().find_map(|shard| {
-            if !view.reaches_quorum(*shard) {
+            if !may_lack && !view.reaches_quorum(*shard) {
                 return Some(Hindrance::NoQuorum(*shard));
             }
-            let is_stale = view.keeps_copy(*shard) && !groups.get(shard).is_some_and(is_fresh);
+            // A replica that has not caught up since the node's start is never excused: restarts are paced by this.
+            let is_excused = |group: &Group| may_lack && view.lacks(*shard) && group.as_of().is_some();
+            let is_stale = view.keeps_copy(*shard)
+                && !groups.get(shard).is_some_and(|group| is_fresh(group) || is_excused(group));
             is_stale.then_some(Hindrance::Stale(*shard))
         })
+    }
+
+    /// Whether the node counts as serving although some shards are down, by `cluster-require-full-coverage no`.
+    pub fn may_lack_shards(&self, view: &View) -> bool {
+        !self.config.live().cluster_require_full_coverage && !view.is_cut_off()
     }
 }
