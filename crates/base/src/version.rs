@@ -255,6 +255,10 @@ pub const WAIT_REASONS: u16 = 8;
 /// Transactions, messages, pops and read-only scripts share a write batch (`LoggedMessages`, `NEXT_SCRIPT`), and a query has many jobs.
 pub const MIXED_BATCHES: u16 = 8;
 
+/// A leader tells a node without a replica what `CLIENT TRACKING` needs: a read's position and keys (`Outcome::Tracked`), and what
+/// caused a mirrored change.
+pub const RELAYED_TRACKING: u16 = 8;
+
 // Version 8: shards and their logs
 
 /// The script cache, its snapshots and migrations (`Piece::Script`) tell loaded scripts from the texts of `EVAL`.
