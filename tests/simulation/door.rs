@@ -16,10 +16,10 @@ use crate::wire::{self, Lie, NodeEnd, Stream};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Port {
     Cluster = 7001,
-    Standalone = 7101,
-    Sentinel = 7201,
-    Metrics = 7301,
-    Replica = 7401,
+    Standalone = 7401,
+    Sentinel = 7801,
+    Metrics = 8201,
+    Replica = 8601,
 }
 
 impl Port {

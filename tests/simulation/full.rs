@@ -11,6 +11,7 @@ use slotcast_session::context::Context;
 use crate::client::Client;
 use crate::connection::Request;
 use crate::node::Node;
+use crate::setting::PARTIAL_SEEDS;
 use crate::workload::{FILLER_TAGS, command, filler_key};
 use crate::world::World;
 
@@ -36,7 +37,7 @@ const KEPT_KEYS: usize = 200;
 
 /// Whether a run has this setting.
 pub fn is_full(seed: u64) -> bool {
-    seed % 5 == 4
+    seed % 5 == 4 && seed <= PARTIAL_SEEDS
 }
 
 /// How many keys without a deadline a phase of the run may add; `None`: any number.

@@ -55,8 +55,9 @@ impl Machines {
     /// Machines with empty disks.
     pub fn new(seed: u64) -> Machines {
         let durability = match seed % 3 {
-            0 => Durability::Memory,
-            1 => Durability::Quorum,
+            // A shard that loses its majority for a while has to come back.
+            0 if Layout::of(seed) != Layout::Seven => Durability::Memory,
+            0 | 1 => Durability::Quorum,
             _ => Durability::QuorumFsync,
         };
         let machine = |node: usize| Machine {
@@ -68,7 +69,7 @@ impl Machines {
             ahead: 0,
             rng: StdRng::seed_from_u64(seed.wrapping_mul(31).wrapping_add(node as u64)),
         };
-        Machines { durability, machines: (0..Layout::of(seed).nodes()).map(machine).collect() }
+        Machines { durability, machines: (0..Layout::of(seed).machines()).map(machine).collect() }
     }
 
     /// What a node that is started on its machine is told to keep, and where.
@@ -86,7 +87,9 @@ impl Machines {
 
     /// The id of the node that lives there.
     pub fn owner(&self, node: usize) -> NodeId {
-        NodeId::from_bytes([self.machines[node].owner * 16 + node as u8 + 1; 20])
+        let mut id = [self.machines[node].owner * 16 + (node % 15) as u8 + 1; 20];
+        id[1] = node as u8;
+        NodeId::from_bytes(id)
     }
 
     /// A machine's disk.

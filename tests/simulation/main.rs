@@ -9,7 +9,7 @@
 //!
 //! `SIMULATION_SEED=n cargo test --test simulation one_seed -- --nocapture` shows seed n, event by event;
 //! `SIMULATION_SEEDS=1000` runs so many; `SIMULATION_FROM=n` from there on. A third as many runs with early [`fills`] come on top, and
-//! as many in which nodes are [`given_up`].
+//! as many in which nodes are [`given_up`], and in which a larger cluster fails in [part](partial). Others have any [`scale`].
 //! `SIMULATION_LOG=debug` adds the nodes' logs, and openraft's.
 
 mod absence;
@@ -27,8 +27,10 @@ mod machines;
 mod near;
 mod node;
 mod outage;
+mod partial;
 mod put_back;
 mod runs;
+mod scale;
 mod setting;
 mod story;
 mod tally;
@@ -41,7 +43,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use crate::runs::{Broken, Run, number, run, run_all};
-use crate::setting::{FILL_SEEDS, GIVEN_UP_SEEDS};
+use crate::setting::{FILL_SEEDS, GIVEN_UP_SEEDS, PARTIAL_SEEDS, SCALE_SEEDS};
 use crate::trace::Trace;
 use crate::wire::Lie;
 
@@ -107,7 +109,7 @@ fn what_must_hold_holds_for_every_seed() {
     let asked = number("SIMULATION_SEEDS");
     let seeds = first..first + asked.unwrap_or(SEEDS);
     let third = (first.div_ceil(3).max(1)..).take(asked.unwrap_or(SEEDS).div_ceil(3) as usize);
-    let special = third.flat_map(|seed| [FILL_SEEDS + seed, GIVEN_UP_SEEDS + seed]);
+    let special = third.flat_map(|seed| [FILL_SEEDS + seed, GIVEN_UP_SEEDS + seed, PARTIAL_SEEDS + seed]);
     let seeds: BTreeSet<u64> = seeds.chain(special).chain(LAYOUTS).chain([FULL_DISK]).collect();
     let is_tested_beside = |seed: &u64| asked.is_none() && REPLAYED.contains(seed);
     let seeds: Vec<u64> = seeds.into_iter().filter(|seed| !is_tested_beside(seed)).collect();
@@ -117,6 +119,17 @@ fn what_must_hold_holds_for_every_seed() {
 #[test]
 fn seeds_that_once_failed_hold() {
     assert_all_pass(&ONCE_FAILED);
+}
+
+#[test]
+fn ten_nodes_lose_a_zone_grow_and_shrink() {
+    assert_all_pass(&[SCALE_SEEDS + 10_002]);
+}
+
+#[test]
+#[ignore = "takes minutes"]
+fn a_hundred_nodes_lose_a_zone_grow_and_shrink() {
+    assert_all_pass(&[100, 30, 3].map(|nodes| SCALE_SEEDS + nodes * 1000 + 2));
 }
 
 fn assert_all_pass(seeds: &[u64]) {

@@ -45,11 +45,13 @@ use crate::full;
 use crate::invariants::replicas::Replicas;
 use crate::invariants::staleness::Staleness;
 use crate::machines::{Durability, Machines};
-use crate::setting::{Layout, election_timeout, fills_early};
+use crate::setting::{Layout, SCALE_SEEDS, election_timeout, fills_early, requires_full_coverage};
 use crate::wire::Lie;
 
 /// Copies of each shard; and in the usual [`Layout`] nodes, and shards.
 pub const NODES: usize = 3;
+/// In [`Layout::Zoned`], where the nodes take turns.
+pub const ZONES: usize = 3;
 /// Small, so that a node that was away for a second gets entries out of the files, or a snapshot.
 pub const LOG_BYTES: usize = 8 << 10;
 /// Longer than anybody is away while no acknowledged write may be lost.
@@ -70,7 +72,9 @@ pub fn address(node: usize) -> SocketAddr {
 
 /// What a shard's log may take in a run.
 pub fn log_bytes(seed: u64, durability: Durability) -> usize {
-    if full::is_full(seed) && durability == Durability::Memory { full::LOG_BYTES } else { LOG_BYTES }
+    // A large cluster's topology alone is more than the small log.
+    let is_large = seed > SCALE_SEEDS || full::is_full(seed) && durability == Durability::Memory;
+    if is_large { full::LOG_BYTES } else { LOG_BYTES }
 }
 
 /// See the module's documentation.
@@ -190,6 +194,12 @@ fn configuration(setup: &Setup<'_>) -> String {
     ];
     if let Some(timeout) = election_timeout(setup.seed, setup.life) {
         lines.push(format!("cluster-election-timeout {}", timeout.as_millis()));
+    }
+    if !requires_full_coverage(setup.seed) {
+        lines.push("cluster-require-full-coverage no".to_owned());
+    }
+    if let Layout::Zoned(_) = layout {
+        lines.push(format!("availability-zone z{}", setup.node % ZONES));
     }
     if fills_early(setup.seed) {
         lines.push(EARLY_FILLS.to_owned());

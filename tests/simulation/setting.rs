@@ -26,6 +26,16 @@ pub fn fills_early(seed: u64) -> bool {
 /// In the seeds behind this one, [clients give their nodes up](crate::given_up).
 pub const GIVEN_UP_SEEDS: u64 = 2_000_000;
 
+/// In those behind this one, [parts of a larger cluster fail](crate::partial).
+pub const PARTIAL_SEEDS: u64 = 3_000_000;
+/// Behind this one, a seed's thousands are the number of nodes in a cluster that [grows and shrinks](crate::scale).
+pub const SCALE_SEEDS: u64 = 4_000_000;
+
+/// `cluster-require-full-coverage`.
+pub fn requires_full_coverage(seed: u64) -> bool {
+    seed <= PARTIAL_SEEDS || !seed.is_multiple_of(2)
+}
+
 /// What happens first, before faults come at random.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Prelude {
@@ -44,12 +54,18 @@ pub enum Layout {
     Undivided,
     /// Four nodes and four shards, so that plain clients are relayed to the shard of which their node has no copy.
     Sparse,
+    /// Seven nodes and shards, so that most nodes outlast most voters of the metadata group.
+    Seven,
+    /// So many nodes in three zones, with a shard each however many there are.
+    Zoned(usize),
 }
 
 impl Layout {
     /// A run's layout.
     pub fn of(seed: u64) -> Layout {
         match seed % 17 {
+            _ if seed > SCALE_SEEDS => Layout::Zoned((seed - SCALE_SEEDS) as usize / 1000),
+            _ if seed > PARTIAL_SEEDS => Layout::Seven,
             _ if is_full(seed) => Layout::Usual,
             3 | 11 | 15 => Layout::Undivided,
             0 | 6 | 13 => Layout::Sparse,
@@ -57,21 +73,35 @@ impl Layout {
         }
     }
 
-    /// How many nodes.
+    /// How many nodes form the cluster.
     pub fn nodes(self) -> usize {
-        NODES + usize::from(self == Layout::Sparse)
+        match self {
+            Layout::Usual | Layout::Undivided => NODES,
+            Layout::Sparse => NODES + 1,
+            Layout::Seven => 7,
+            Layout::Zoned(nodes) => nodes,
+        }
     }
 
-    /// How many shards.
+    /// How many there may be later.
+    pub fn machines(self) -> usize {
+        if let Layout::Zoned(nodes) = self { nodes + nodes.div_ceil(10) } else { self.nodes() }
+    }
+
+    /// `cluster-shards`.
     pub fn shards(self) -> usize {
-        if self == Layout::Undivided { 1 } else { self.nodes() }
+        match self {
+            Layout::Undivided => 1,
+            Layout::Zoned(_) => 0,
+            _ => self.nodes(),
+        }
     }
 }
 
 /// What every round trip between two nodes takes more than in one rack (ms). Not with a full cache: a client would write too
 /// slowly to fill it.
 pub fn round_trip(seed: u64) -> u64 {
-    if seed % 7 == 6 && !is_full(seed) { FAR } else { 0 }
+    if seed % 7 == 6 && !is_full(seed) && seed <= PARTIAL_SEEDS { FAR } else { 0 }
 }
 
 /// A run's prelude, if it has one.
@@ -120,5 +150,5 @@ pub fn election_timeout(seed: u64, life: u64) -> Option<Duration> {
     let shortest = usize::from(round_trip(seed) > 0);
     let mut rng = SmallRng::seed_from_u64(seed << 16 | life);
     let drawn = ELECTION_TIMEOUTS[rng.random_range(shortest..ELECTION_TIMEOUTS.len())];
-    (seed % 13 % 3 == 1).then(|| Duration::from_millis(drawn))
+    (seed % 13 % 3 == 1 && seed <= PARTIAL_SEEDS).then(|| Duration::from_millis(drawn))
 }

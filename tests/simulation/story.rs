@@ -18,13 +18,15 @@ use crate::invariants::staleness::{Counts, Weather};
 use crate::invariants::{acknowledged, caches, expiry, linearizable, near, once, owners, ports, replicas};
 use crate::machines::Durability;
 use crate::near::{KINDS, LATE, Near, follow, keep_using};
-use crate::setting::{GIVEN_UP_SEEDS, Layout, Prelude, disk_fault, fills_early, prelude};
+use crate::setting::{
+    GIVEN_UP_SEEDS, Layout, PARTIAL_SEEDS, Prelude, SCALE_SEEDS, disk_fault, fills_early, prelude,
+};
 use crate::tally::{Tallies, count};
 use crate::trace::Trace;
 use crate::wire::Lie;
 use crate::workload::{CLIENTS, Records, read_loyally, work};
 use crate::world::World;
-use crate::{absence, bad_disks, fills, given_up, outage, put_back};
+use crate::{absence, bad_disks, fills, given_up, outage, partial, put_back, scale};
 
 /// How long things go wrong (ms).
 pub const CHAOS: u64 = 5_000;
@@ -56,6 +58,8 @@ fn live(world: &mut World, seed: u64) -> Option<String> {
     recover(world, seed)?;
     match seed {
         _ if fills_early(seed) => fills::tell(world, seed),
+        _ if seed > SCALE_SEEDS => scale::tell(world, seed),
+        _ if seed > PARTIAL_SEEDS => partial::tell(world, seed),
         _ if seed > GIVEN_UP_SEEDS => given_up::tell(world, seed),
         _ => endure(world, seed),
     }

@@ -3,6 +3,7 @@
 //! All of it runs on one thread. In each step the network delivers, then every node that is neither down nor paused
 //! lives one millisecond on its own runtime and clock, then the clients do.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
@@ -73,9 +74,10 @@ impl World {
         let clients = Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
         let start = clients.block_on(async { Instant::now() });
         let (machines, layout) = (Machines::new(seed), Layout::of(seed));
-        let (count, cached) = (layout.nodes(), object_keys().filter(|_| layout == Layout::Usual));
-        let disks: Vec<_> = (0..count).map(|node| (address(node), machines.disk(node).clone())).collect();
-        let has_died = move |host| disks.iter().any(|(at, disk)| *at == host && disk.has_crashed());
+        let (count, cached) = (layout.machines(), object_keys().filter(|_| layout == Layout::Usual));
+        let disks: BTreeMap<_, _> =
+            (0..count).map(|node| (address(node), machines.disk(node).clone())).collect();
+        let has_died = move |host| disks.get(&host).is_some_and(SimulatedDisk::has_crashed);
         let mut world = World {
             now: 0,
             layout,
@@ -90,7 +92,7 @@ impl World {
             lie,
             network: Network::new(seed, has_died),
             machines,
-            nodes: (0..count).map(|_| None).collect(),
+            nodes: Vec::new(),
             paused_until: vec![0; count],
             stopping: (0..count).map(|_| None).collect(),
             loses_power: vec![false; count],
@@ -105,8 +107,20 @@ impl World {
         for node in 0..count {
             world.set_disk_speed(node, None);
         }
-        (0..count).for_each(|node| assert!(world.start(node)));
+        world.resize(layout.nodes());
         world
+    }
+
+    /// Starts further nodes, or takes the last ones away.
+    pub fn resize(&mut self, size: usize) {
+        let before = self.nodes.len();
+        for node in size..before {
+            self.kill(node, false);
+        }
+        self.nodes.resize_with(size, || None);
+        for node in before..size {
+            assert!(self.start(node));
+        }
     }
 
     /// The nodes that are up.

@@ -18,6 +18,8 @@ const WRITES: u64 = 1_000;
 /// Round trips for which a script of each node's [counter](crate::tally) may have the slot of such a write: to catch up, for the
 /// entries under way, and for its own.
 const ASIDE: usize = 3;
+/// Of the metadata group, where there are so many nodes.
+const META_VOTERS: usize = 5;
 /// Between two looks (ms).
 const EVERY: u64 = 10;
 
@@ -101,9 +103,11 @@ pub fn unsettled(nodes: &[Option<Node>]) -> Option<String> {
             return Some(format!("node {number} has {} groups", groups.len()));
         }
         for group in groups {
-            let (copies, wanted) = match topology.shards.get(&group.id()) {
-                Some(shard) => (&shard.copies, NODES),
-                None => (&topology.meta, nodes.len()),
+            let (copies, wanted, voting) = match topology.shards.get(&group.id()) {
+                Some(shard) => (&shard.copies, NODES, NODES),
+                None => {
+                    (&topology.meta, nodes.len(), if nodes.len() < META_VOTERS { NODES } else { META_VOTERS })
+                }
             };
             let copies: BTreeSet<MemberId> = copies.values().copied().collect();
             if group.is_doubted() {
@@ -115,7 +119,7 @@ pub fn unsettled(nodes: &[Option<Node>]) -> Option<String> {
             let first = agreed.entry(group.id()).or_insert_with(|| voters.clone());
             // Of four nodes, one only learns in the metadata group.
             let members: BTreeSet<MemberId> = voters.iter().chain(state.learners.keys()).copied().collect();
-            if members != copies || voters != *first || voters.len() != NODES || copies.len() != wanted {
+            if members != copies || voters != *first || voters.len() != voting || copies.len() != wanted {
                 return Some(format!("node {number}, {}: {voters:?} vote, of {copies:?}", group.id()));
             }
         }

@@ -5,7 +5,7 @@
 //! and connecting across it hangs; buffers are bounded. It reads no clock, because simulated nodes have one each: somebody
 //! says when it is ([`Network::advance`]).
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -60,6 +60,8 @@ struct Wires {
     /// Who may open no connection to whom.
     bars: Vec<(SocketAddr, SocketAddr)>,
     pipes: BTreeMap<u64, Pipe>,
+    /// The pipes that may have something for an end to take. Of a large cluster's, most have not.
+    stirred: BTreeSet<u64>,
     next_pipe: u64,
 }
 
@@ -159,6 +161,7 @@ impl Wires {
         let Some(pipe) = self.pipes.get_mut(&id) else { return };
         end(pipe);
         pipe.wake();
+        self.stirred.insert(id);
         if pipe.reader_gone && pipe.writer_gone {
             self.pipes.remove(&id);
         }
@@ -178,6 +181,7 @@ impl Network {
             cuts: Vec::new(),
             bars: Vec::new(),
             pipes: BTreeMap::new(),
+            stirred: BTreeSet::new(),
             next_pipe: 0,
         })))
     }
@@ -205,19 +209,18 @@ impl Network {
     pub fn advance(&self, now: u64) {
         let mut wires = self.0.lock();
         wires.now = now;
-        let ready: Vec<u64> = wires
-            .pipes
-            .iter()
-            .filter(|(_, pipe)| {
-                let held = wires.is_cut(pipe.from, pipe.to);
-                let ended = pipe.writer_gone && pipe.chunks.is_empty();
-                wires.is_broken(pipe) || (pipe.is_due(now) && !held) || ended
-            })
-            .map(|(id, _)| *id)
-            .collect();
-        for id in ready {
-            wires.pipes.get_mut(&id).into_iter().for_each(Pipe::wake);
-        }
+        let mut stirred = std::mem::take(&mut wires.stirred);
+        stirred.retain(|id| {
+            let Some(pipe) = wires.pipes.get(id) else { return false };
+            let held = wires.is_cut(pipe.from, pipe.to);
+            let ended = pipe.writer_gone && pipe.chunks.is_empty();
+            let is_at_rest = pipe.chunks.is_empty() && !pipe.writer_gone && pipe.dead.is_none();
+            if wires.is_broken(pipe) || (pipe.is_due(now) && !held) || ended {
+                wires.pipes.get_mut(id).into_iter().for_each(Pipe::wake);
+            }
+            !is_at_rest
+        });
+        wires.stirred = stirred;
     }
 
     /// A chunk from one host to another takes up to so many milliseconds from now on.
@@ -272,10 +275,11 @@ impl Network {
 
     /// A host's process is gone; `silent`: its machine too, nobody tells the others until it listens again.
     pub fn die(&self, host: SocketAddr, silent: bool) {
-        let mut wires = self.0.lock();
+        let wires = &mut *self.0.lock();
         wires.hosts.insert(host, if silent { Door::Silent } else { Door::Closed });
-        for pipe in wires.pipes.values_mut() {
+        for (id, pipe) in &mut wires.pipes {
             if pipe.from == host || pipe.to == host {
+                wires.stirred.insert(*id);
                 (pipe.dead, pipe.silent) = (Some(host), silent);
                 pipe.wake();
             }
@@ -398,6 +402,7 @@ impl AsyncWrite for WriteEnd {
             return reset();
         }
         let arrival = wires.now + 1 + wires.delay(from, to);
+        wires.stirred.insert(self.1);
         let Some(pipe) = wires.pipes.get_mut(&self.1) else { return reset() };
         match pipe.push(arrival, bytes) {
             Some(length) => Poll::Ready(Ok(length)),
