@@ -4,7 +4,7 @@
 //! when one address has two roles. So a node is a replica just while it leads nothing, and then of one master.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use slotcast_base::id::{GroupId, NodeId};
 use slotcast_base::version;
@@ -25,17 +25,16 @@ impl View {
         if self.topology.version < version::REPLICA_ROLES || has_replica_port || self.is_listed(node) {
             return None;
         }
-        let with_slots: BTreeSet<GroupId> =
-            self.topology.slots.ranges().iter().map(|range| range.shard).collect();
+        let has_slots = |shard: &GroupId| !self.topology.slots.ranges_of(*shard).is_empty();
         let has_failed = self.unreachable.contains(&node) && !self.stopping.contains(&node);
         let mut led = BTreeMap::<NodeId, Vec<&Shard>>::new();
         for (id, shard) in &self.topology.shards {
             // As in Redis, a master that has failed stays one until it is back; and redis-cli moves slots only to masters.
-            if shard.home == node && (has_failed || !with_slots.contains(id)) {
+            if shard.home == node && (has_failed || !has_slots(id)) {
                 return None;
             }
             let master = self.listed(*id).filter(|master| self.topology.nodes.contains_key(master));
-            if let Some(master) = master.filter(|_| with_slots.contains(id)) {
+            if let Some(master) = master.filter(|_| has_slots(id)) {
                 led.entry(master).or_default().push(shard);
             }
         }

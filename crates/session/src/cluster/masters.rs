@@ -70,12 +70,23 @@ impl<'v> Endpoint<'v> {
 
 /// All slots that belong to a shard, ascending.
 pub fn ranges(view: &View) -> Vec<Range> {
+    ranges_with(view, &followed_by_node(view))
+}
+
+/// The master of each node that is listed as a replica. Most nodes lead a shard, and one walk over the shards rules those out.
+fn followed_by_node(view: &View) -> BTreeMap<NodeId, NodeId> {
+    let listed: BTreeSet<NodeId> =
+        view.topology.shards.keys().filter_map(|shard| view.listed(*shard)).collect();
+    let others = view.topology.nodes.keys().filter(|id| !listed.contains(id));
+    others.filter_map(|id| Some((*id, view.followed(*id)?))).collect()
+}
+
+fn ranges_with(view: &View, followed: &BTreeMap<NodeId, NodeId>) -> Vec<Range> {
     let mut ranges: Vec<Range> = Vec::new();
-    let followed = view.topology.nodes.keys().filter_map(|id| Some((*id, view.followed(*id)?))).collect();
     for range in view.topology.slots.ranges() {
         let is_known = |id: &NodeId| view.topology.nodes.contains_key(id);
         let Some(master) = view.listed(range.shard).filter(is_known) else { continue };
-        let replicas = replicas(view, range.shard, master, &followed);
+        let replicas = replicas(view, range.shard, master, followed);
         match ranges.last_mut() {
             Some(before)
                 if before.last + 1 == range.first
@@ -108,7 +119,8 @@ pub fn masters(view: &View) -> Vec<Master<'_>> {
         ))
     };
     let mut masters: BTreeMap<NodeId, Master<'_>> = view.topology.nodes.keys().filter_map(master).collect();
-    for range in ranges(view) {
+    let followed = followed_by_node(view);
+    for range in ranges_with(view, &followed) {
         let Some(master) = masters.get_mut(&range.master) else { continue };
         match master.ranges.last_mut() {
             Some((_, last)) if *last + 1 == range.first => *last = range.last,
@@ -120,7 +132,7 @@ pub fn masters(view: &View) -> Vec<Master<'_>> {
             }
         }
     }
-    masters.retain(|id, master| !master.ranges.is_empty() || view.followed(*id).is_none());
+    masters.retain(|id, master| !master.ranges.is_empty() || !followed.contains_key(id));
     masters.into_values().collect()
 }
 

@@ -9,7 +9,6 @@ use slotcast_topology::view::View;
 use slotcast_tracking::feed::{Feed, SlotOwners};
 use slotcast_tracking::rings::{Listening, Rings};
 use slotcast_tracking::slots::Slots;
-use slotcast_wire::slot::SLOTS;
 
 use crate::shared::clients::Client;
 
@@ -41,8 +40,7 @@ pub struct ShardSlots(pub Option<Arc<View>>);
 impl SlotOwners for ShardSlots {
     fn slots(&self, shard: GroupId) -> (Slots, u64) {
         let Some(view) = &self.0 else { return (Slots::all(), 0) };
-        let owns = |slot: &u16| view.topology.slots.owner(*slot) == Some(shard);
-        ((0..SLOTS as u16).filter(owns).collect(), view.topology.epoch)
+        (view.topology.slots.slots_of(shard).collect(), view.topology.epoch)
     }
 
     fn changed(&self, shard: GroupId) -> u64 {
