@@ -20,6 +20,7 @@ use slotcast_keyspace::Keyspace;
 use slotcast_net::bus::Bus;
 use slotcast_net::bus::call::{Lane, Peer};
 use slotcast_shard::blocking::tickets::Tickets;
+use slotcast_shard::forwarding::answered::Answered;
 use slotcast_shard::forwarding::errand::Errand;
 use slotcast_shard::forwarding::outbound::{Message, Outbound};
 use slotcast_shard::forwarding::tag::QUESTIONS;
@@ -28,6 +29,7 @@ use tokio::time::{Instant, sleep};
 use crate::node::errand_calls::{self, Call, PART_BYTES, Unanswered};
 use crate::node::hosted::Hosted;
 use crate::server::Server;
+use crate::server::push::mirrored::pass_on;
 
 /// Between two looks at open errands.
 const LOOK: Duration = Duration::from_millis(10);
@@ -133,12 +135,14 @@ async fn carry(server: &Arc<Server>, bus: &Bus, shard: GroupId, outbound: Arc<Ou
                     outbound.take_back(&numbers);
                     continue;
                 }
+                let is_relayed = outbound.is_relayed;
                 let (outbound, answer) = (outbound.clone(), answer.unwrap_or_default());
                 // Relayed replies are copied for their connections.
                 let is_long = answer.len() > PART_BYTES || outbound.fetches_more_than(&numbers, PART_BYTES);
                 let hear = move || outbound.hear(&numbers, &answer, Instant::now());
                 // Waited for, or a part of the last leader's reply to a query could join those of the next leader's.
-                if is_long { server.workers.call(hear).await.unwrap_or_default() } else { hear() }
+                let answers = if is_long { server.workers.call(hear).await.unwrap_or_default() } else { hear() };
+                if is_relayed { pass_on(server, shard, answers) } else { answers.into_iter().for_each(Answered::send) }
             }
             () = outbound.news.notified() => behind_clients().await,
             Ok(()) = routes.changed() => {}

@@ -1,7 +1,7 @@
 //! Standing requests on a replica that changes no longer reach: it has failed, halted, fallen behind, or is gone.
 //!
 //! Blocked requests are woken, and move to where their keys are served. What only a replica of this node can feed has its
-//! connection closed: keyspace notifications, and tracking at the standalone port.
+//! connection closed: keyspace notifications.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -34,8 +34,8 @@ pub struct StallWatch {
     shards: BTreeMap<GroupId, Watched>,
     /// Of replicas that were given up, for as long as anybody holds them.
     retired: Vec<Weak<Notify>>,
-    /// When connections were last searched, and the topology's epoch then.
-    searched: Option<(Instant, u64)>,
+    /// When connections were last searched.
+    searched: Option<Instant>,
 }
 
 struct Watched {
@@ -55,7 +55,8 @@ impl StallWatch {
             self.retired.extend(watched.replica.take_if(|_| !is_there));
             is_there
         });
-        let (mut is_deaf, mut has_lost, mut lacks_one) = (false, false, false);
+        let mut is_deaf = false;
+        let mut has_lost = false;
         for (id, shard) in &view.topology.shards {
             let (replica, is_wanted) = (replicas.get(id), shard.copies.contains_key(&view.me));
             let watched = self.shards.entry(*id).or_insert(Watched { replica: None, as_of: now });
@@ -77,19 +78,12 @@ impl StallWatch {
                 replica.stalled.notify_waiters();
             }
             is_deaf |= is_wanted && (has_failed || age > patience && is_led_elsewhere(&view, *id));
-            lacks_one |= !is_wanted;
         }
         self.retired.retain(|signal| signal.upgrade().inspect(|signal| signal.notify_waiters()).is_some());
-        let is_time = self.searched.is_none_or(|(then, _)| now >= then + SEARCH_INTERVAL);
-        // A node that lacks a replica refuses tracking, so only clients from before the loss are found.
-        let is_rearranged = self.searched.is_none_or(|(_, epoch)| epoch != view.topology.epoch);
-        if has_lost || is_deaf && is_time || lacks_one && is_rearranged {
-            self.searched = Some((now, view.topology.epoch));
-            close_tracking(server);
-            // The leader sends them to a node that is to have no replica.
-            if has_lost || is_deaf {
-                close_notified(server);
-            }
+        let is_time = self.searched.is_none_or(|then| now >= then + SEARCH_INTERVAL);
+        if has_lost || is_deaf && is_time {
+            self.searched = Some(now);
+            close_notified(server);
         }
     }
 }
@@ -107,20 +101,6 @@ fn close(client: &Client, what: &str) {
     if !client.is_dismissed() {
         info!(client = client.id, addr = %client.addr, "client closed: no replica here can feed its {what}");
         client.dismiss();
-    }
-}
-
-/// At a cluster's own port a client tracks only what that node serves.
-fn close_tracking(server: &Server) {
-    let clients = &server.context.clients;
-    for client in clients.list() {
-        let profile = client.profile.lock();
-        let (tracking, redirect) = (&profile.tracking, profile.tracking.redirect);
-        let is_affected = profile.port.standalone && tracking.on;
-        drop(profile);
-        if is_affected {
-            clients.find(redirect).iter().chain([&client]).for_each(|client| close(client, "tracking"));
-        }
     }
 }
 

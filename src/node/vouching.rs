@@ -5,20 +5,22 @@
 //! After the bound that also holds for reads of copies (`replica-max-staleness`) it tells them to drop everything, and
 //! goes on doing so until it is up to date again; so nothing a cache holds is older than that for long. The same goes
 //! for a copy that the node gives up, and for slots that leave a copy.
+//!
+//! The standalone port's tracking clients hear of the other shards from mirrors, which are kept running here and held to the same bound.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use slotcast_base::id::GroupId;
-use slotcast_config::setting::Live;
 use slotcast_shard::Shard;
+use slotcast_topology::view::View;
 use tokio::time::Instant;
 use tracing::{info, warn};
 
 use crate::server::Server;
-
-/// The bound is at least so many looks long: between two of them nothing is known.
-const LOOKS: u32 = 4;
+use crate::server::push::mirrored::want_mirror;
+use crate::server::push::source::{Ports, Trackers};
+use crate::server::push::staleness::bound;
 
 /// One copy's standing.
 #[derive(Debug)]
@@ -60,23 +62,24 @@ impl Copy {
 #[derive(Default)]
 pub struct Vouching {
     copies: BTreeMap<GroupId, Copy>,
+    /// The shards whose changes the standalone port's tracking clients need from a mirror.
+    mirrors: BTreeMap<GroupId, Copy>,
 }
 
 impl Vouching {
     /// Looks at all copies; to be called a few times a second. In single-node mode there is nothing to doubt.
     pub fn look(&mut self, server: &Server) {
-        if server.context.view().is_none() {
-            return;
-        }
+        let Some(view) = server.context.view() else { return };
+        let trackers = &*server.invalidation;
         let (now, bound) = (Instant::now(), bound(&server.context.config.live()));
         let shards = server.shards.load_full();
         self.copies.retain(|group, _| {
             let is_here = shards.contains_key(group);
             if !is_here {
                 info!(
-                    "{group}: no replica here any more; caches that track keys of it are told to drop everything"
+                    "{group}: no replica here any more; caches that relied on it are told to drop everything"
                 );
-                server.invalidation.forget_shard(*group);
+                trackers.source(*group).forget_replica(trackers, || {});
             }
             is_here
         });
@@ -91,20 +94,41 @@ impl Vouching {
                 Verdict::Drop(false) | Verdict::Nothing => {}
             }
             if matches!(verdict, Verdict::Drop(_)) {
-                server.invalidation.forget_shard(*group);
+                trackers.source(*group).forget_replica(trackers, || {});
             }
         }
-        server.invalidation.forget_moved();
+        self.look_at_mirrors(server, &view, now, bound);
+        trackers.tend_sources(now);
+        trackers.forget_moved();
     }
-}
 
-/// How long changes may be unknown.
-fn bound(live: &Live) -> Duration {
-    let bound = match live.replica_max_staleness {
-        Duration::ZERO => live.cluster_node_timeout,
-        bound => bound,
-    };
-    bound.max(live.upkeep_interval() * LOOKS)
+    fn look_at_mirrors(&mut self, server: &Server, view: &View, now: Instant, bound: Duration) {
+        let trackers = &*server.invalidation;
+        let mut before = std::mem::take(&mut self.mirrors);
+        if !trackers.has_standalone() {
+            return;
+        }
+        for group in view.topology.shards.keys() {
+            want_mirror(server, *group);
+            let source = trackers.source(*group);
+            let mut mirror = before.remove(group).unwrap_or(Copy { as_of: now, told: None });
+            if self.copies.contains_key(group) && !source.is_mirrored() {
+                continue;
+            }
+            let verdict = mirror.look(source.as_of(now), now, bound);
+            match verdict {
+                Verdict::Drop(true) => warn!(
+                    "{group}: for {bound:?} its mirror has learnt nothing; caches that track keys here are told to drop everything"
+                ),
+                Verdict::Again => info!("{group}: its mirror is up to date again"),
+                Verdict::Drop(false) | Verdict::Nothing => {}
+            }
+            if matches!(verdict, Verdict::Drop(_)) {
+                trackers.forget_shard(*group, Ports::Standalone);
+            }
+            self.mirrors.insert(*group, mirror);
+        }
+    }
 }
 
 /// When a copy was as new as its leader's; none: never as far as it knows.

@@ -129,6 +129,7 @@ pub fn asker(session: &Session) -> Asker {
     Asker {
         author: Some(session.client.id),
         tracking: session.tracking.remembers(),
+        no_loop: session.tracking.no_loop,
         stamped: session.stamped,
         no_touch: session.no_touch,
         is_forwarded: session.port.standalone,

@@ -106,7 +106,7 @@ fn every_node_looks_like_the_same_standalone_redis() {
 #[test]
 fn it_does_not_matter_which_node_a_connection_reaches() {
     let Nodes { cluster, standalone, .. } = Nodes::start("balanced", &["--cluster-copies", "2"]);
-    assert!(said(standalone[0], "CLIENT TRACKING ON").contains("needs a replica of every shard"));
+    assert_eq!(said(standalone[0], "CLIENT TRACKING ON"), "+OK");
     assert_eq!(said(standalone[0], "CONFIG SET notify-keyspace-events E$"), "+OK");
     assert_eq!(said(standalone[0], "CONFIG SET cluster-announce-hostname localhost hz 12"), "+OK");
     let got = [0, 1].map(|n| said(standalone[n], "CONFIG GET cluster-announce-hostname\r\nCONFIG GET hz"));

@@ -157,7 +157,7 @@ class Meter:
 
     def logs_reply(self, sample: Sample) -> bool:
         """A tracking client's read-only script needs a place among the entries: see docs/reference/standalone.md."""
-        return self.client == "tracking" and self.way.name in STANDALONE and bool(re.match("(EVAL|EVALSHA|FCALL)_RO", sample.name))
+        return self.client == "tracking" and self.way.name in (AT_LEADER, AT_FOLLOWER) and bool(re.match("(EVAL|EVALSHA|FCALL)_RO", sample.name))
 
     def modes(self, sample: Sample) -> Iterator[bool]:
         """Whether SETs stand between the sample's requests, for each batch that this way is held to."""
@@ -198,9 +198,8 @@ def cases(is_long: bool, names: list[str] | None) -> dict[str, Callable[[Site], 
     patterns = [name.lower().replace("|", " ") for name in names or ["*"]]
     found = {}
     for cell in itertools.product(LAYOUTS, [*CLUSTER_WRITERS, "replica port"], CLIENTS):
-        _, way, client = cell
-        # A node without a replica refuses CLIENT TRACKING.
-        if (way, client) != (WITHOUT_REPLICA, "tracking") and (is_long or client == "plain" or cell in GATE_SHAPES):
+        client = cell[2]
+        if is_long or client == "plain" or cell in GATE_SHAPES:
             has_table = is_long or bool(names) or cell in GATE_TABLES
             sizes = REPEATS if is_long and client == "plain" else REPEATS[:1]
             found[f"batches: {', '.join(cell)}"] = partial(check, *cell, has_table, patterns, sizes)

@@ -164,7 +164,6 @@ fn refusal(reply: &Frame) -> Option<Answer> {
         None if error.contains("OOM command not allowed") => Some(Answer::Refused),
         // A script keeps its slots for as long as its entry cannot commit.
         None if error.contains("BUSY Redis is busy") => Some(Answer::Refused),
-        None if error.contains("takes a replica of the shard") => Some(Answer::Refused),
         None if error.starts_with("UNCERTAIN") => Some(Answer::Uncertain),
         _ => None,
     }

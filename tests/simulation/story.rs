@@ -152,8 +152,7 @@ fn begin_work(
     let client = |number| Client::new(number, seed, world.doors.clone(), world.trace.clone());
     let kind = |number| match number {
         0 | 2 | 4 => Kind::Cluster,
-        // Only a node with a copy can tell of changes.
-        1 if world.layout != Layout::Sparse => Kind::PlainTracking,
+        1 => Kind::PlainTracking,
         _ => Kind::Plain,
     };
     let workers = (0..CLIENTS)

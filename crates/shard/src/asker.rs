@@ -15,6 +15,8 @@ pub struct Asker {
     pub author: Option<u64>,
     /// It wants to hear of changes of the keys that it reads here.
     pub tracking: bool,
+    /// It tracks keys, and does not want to hear of its own changes.
+    pub no_loop: bool,
     /// Its replies are to say as of when they are true (CLIENT STAMP).
     pub stamped: bool,
     /// Its reads don't count as uses of keys (CLIENT NO-TOUCH).

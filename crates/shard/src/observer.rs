@@ -3,6 +3,7 @@
 use slotcast_keyspace::effect::{Audience, Change, Effect, Nobody};
 use slotcast_keyspace::event::Occurrence;
 use slotcast_keyspace::locked::{Lookups, Publication};
+use slotcast_tracking::origin::Cause;
 use slotcast_tracking::slots::Slots;
 
 use crate::forwarding::messages::MessageId;
@@ -13,6 +14,12 @@ pub trait Observer: Audience + Send + Sync {
     /// What applying one unit of the entry at `index` did. `author` is the connection that asked for it, if it is one
     /// of this node's.
     fn observe(&self, index: u64, author: Option<u64>, effects: &[Effect]);
+    /// How many changes it has heard of the entry at `index`.
+    fn count_of(&self, _index: u64) -> u64 {
+        0
+    }
+    /// The changes of that entry from number `first` up to now have this cause.
+    fn caused(&self, _index: u64, _first: u64, _cause: Cause) {}
     /// All of the entry's units are applied; no lock is held.
     fn applied(&self, index: u64);
     /// Another state has taken the place of this copy's, or another lineage begins; no lock is held.

@@ -187,6 +187,11 @@ impl Backlog {
         }
     }
 
+    /// Whether it says that everything may have changed.
+    pub fn is_everything(&self) -> bool {
+        self.everything
+    }
+
     /// Bytes that wait.
     pub fn bytes(&self) -> usize {
         self.bytes

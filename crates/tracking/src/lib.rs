@@ -13,6 +13,7 @@ pub mod feed;
 pub mod filter;
 mod frames;
 pub mod mirror;
+pub mod origin;
 pub mod prefixes;
 pub mod ring;
 pub mod rings;

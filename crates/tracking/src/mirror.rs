@@ -16,6 +16,7 @@ use slotcast_wire::slot::SLOTS;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use crate::origin::Origin;
 use crate::ring::{Cursor, Next, Ring};
 use crate::segment::Segment;
 use crate::slots::Slots;
@@ -39,6 +40,8 @@ pub struct Delta {
     moved: (u64, Slots),
     /// It may go on into an entry after `to`.
     records: Segment,
+    /// What the mirror is to know of their causes. They are no part of [`Delta::put`].
+    pub origins: Vec<Origin>,
 }
 
 impl Delta {
@@ -58,7 +61,8 @@ impl Delta {
         }
         let moved = ring.moved_since(if goes_on && from == index { from } else { 0 });
         let moved = (extent.head.max(cursor.index), moved.unwrap_or_default());
-        Delta { lineage: extent.lineage, from, to: cursor.index, moved, records }
+        let origins = ring.origins(from, cursor.index);
+        Delta { lineage: extent.lineage, from, to: cursor.index, moved, records, origins }
     }
 
     /// The lineage and index at which it ends.
@@ -82,7 +86,14 @@ impl Delta {
         for _ in 0..next()? {
             (next()?..=next()?.min(SLOTS as u64 - 1)).for_each(|slot| moved.1.insert(slot as u16));
         }
-        Ok(Delta { lineage, from, to, moved, records: Segment::of_bytes((from, to), bytes) })
+        Ok(Delta {
+            lineage,
+            from,
+            to,
+            moved,
+            records: Segment::of_bytes((from, to), bytes),
+            origins: Vec::new(),
+        })
     }
 }
 
@@ -124,6 +135,9 @@ impl Mirror {
         {
             self.ring.note(index, std::iter::once(touched));
             mark = next;
+        }
+        for origin in &delta.origins {
+            self.ring.note_origin(origin.clone());
         }
         let has_news = self.ring.publish(delta.to);
         let mut known = self.as_of.lock();

@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use slotcast_base::time::Millis;
 
 use crate::frames::Frames;
+use crate::origin::{Cause, Origin};
 use crate::segment::{Mark, Segment, Touched};
 use crate::slots::Slots;
 
@@ -22,6 +23,8 @@ use crate::slots::Slots;
 const SEGMENT_BYTES: usize = 64 << 10;
 /// A longer key is noted as a change of its whole slot, so that no single record outgrows a segment.
 const MAX_KEY: usize = 16 << 10;
+/// Origins that are kept. A mirror that is further behind does not learn the causes of the oldest changes.
+const MAX_ORIGINS: usize = 4096;
 
 /// Distinguishes rings: a place in one means nothing in another.
 static NEXT_ID: AtomicU64 = AtomicU64::new(0);
@@ -60,6 +63,10 @@ struct State {
     /// All slots that have come or gone, and the last index at which any may have. Never forgotten: a reader that has missed a
     /// slot's departure still holds its keys as this shard's.
     moved: Option<(u64, Slots)>,
+    /// The changes that are noted of the last entry with any.
+    count: u64,
+    /// In the order of their changes.
+    origins: VecDeque<Origin>,
 }
 
 #[derive(Debug)]
@@ -134,6 +141,12 @@ impl Cursor {
         Self { lineage, index, place: None, midway: false }
     }
 
+    /// At a ring's end.
+    pub fn at_head(ring: &Ring) -> Self {
+        let extent = ring.extent();
+        Self::at(extent.lineage, extent.head)
+    }
+
     /// Whether some changes of an entry have been shown, and there may be more of them.
     pub fn is_midway(&self) -> bool {
         self.midway
@@ -154,6 +167,8 @@ impl Ring {
             bytes: 0,
             now: 0,
             moved: None,
+            count: 0,
+            origins: VecDeque::new(),
         };
         let id = NEXT_ID.fetch_add(1, Ordering::Relaxed);
         Self {
@@ -185,6 +200,50 @@ impl Ring {
         state.shrink(self.limit.load(Ordering::Relaxed));
     }
 
+    /// How many changes are noted so far of the entry at `index`, which is being applied.
+    pub fn count_of(&self, index: u64) -> u64 {
+        let state = self.state.lock();
+        if state.open.last() == index { state.count } else { 0 }
+    }
+
+    /// Notes the cause of changes that follow those of the last origin.
+    pub fn note_origin(&self, origin: Origin) {
+        let origins = &mut self.state.lock().origins;
+        if origins.len() == MAX_ORIGINS {
+            origins.pop_front();
+        }
+        origins.push_back(origin);
+    }
+
+    /// What is known of the causes of the changes in `(from, to]`.
+    pub fn origins(&self, from: u64, to: u64) -> Vec<Origin> {
+        let origins = &self.state.lock().origins;
+        let first = origins.partition_point(|origin| origin.index <= from);
+        origins.range(first..).take_while(|origin| origin.index <= to).cloned().collect()
+    }
+
+    /// Shows the changes from a cursor between two entries up to the head, each with its index and its cause. False: the ring cannot
+    /// tell them all.
+    pub fn walk_to_head(
+        &self,
+        cursor: &mut Cursor,
+        mut f: impl FnMut(u64, Touched<'_>, Option<Cause>),
+    ) -> bool {
+        let Extent { lineage, head, .. } = self.extent();
+        let mut origins = self.origins(cursor.index, head).into_iter().peekable();
+        let mut last = (cursor.index, 0);
+        while cursor.index < head {
+            let Next::Stretch(stretch) = self.next(cursor) else { return false };
+            stretch.walk(cursor, |index, touched| {
+                last = (index, if last.0 == index { last.1 + 1 } else { 0 });
+                while origins.next_if(|origin| (origin.index, origin.changes.end) <= last).is_some() {}
+                let origin = origins.peek().filter(|origin| (origin.index, origin.changes.start) <= last);
+                f(index, touched, origin.map(|origin| origin.cause));
+            });
+        }
+        cursor.lineage == lineage
+    }
+
     /// These slots have come or gone, at `index` or before.
     pub fn note_moved(&self, index: u64, slots: &Slots) {
         let mut state = self.state.lock();
@@ -214,6 +273,8 @@ impl Ring {
         state.closed.clear();
         state.open = Segment::new(index);
         state.bytes = 0;
+        state.count = 0;
+        state.origins.clear();
         (state.lineage, state.floor, state.head) = (lineage, index, index);
         self.lineage.store(lineage, Ordering::SeqCst);
         self.head.store(index, Ordering::SeqCst);
@@ -351,6 +412,7 @@ impl Stretch {
 
 impl State {
     fn push(&mut self, index: u64, touched: Touched<'_>) {
+        self.count = if self.open.last() == index { self.count + 1 } else { 1 };
         if self.open.len() + touched.most_bytes() > SEGMENT_BYTES {
             self.close();
             // The next one will probably fill up too.

@@ -9,6 +9,7 @@
 //! the others are looked up. Keys that are not long lie in the table itself.
 
 use std::cell::Cell;
+use std::collections::BTreeSet;
 use std::hash::BuildHasher;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
@@ -193,6 +194,35 @@ impl Table {
         }
     }
 
+    /// Takes the readers that are meant out of all keys of a shard, and returns them. `is_meant` is asked with a stripe locked.
+    pub fn take_readers(&self, shard: GroupId, is_meant: impl Fn(u64) -> bool) -> BTreeSet<u64> {
+        let mut taken = BTreeSet::new();
+        for stripe in &self.stripes {
+            let Stripe { entries, items, bytes } = &mut *stripe.lock();
+            entries.retain(|entry| {
+                if entry.shard != shard {
+                    return true;
+                }
+                *items -= entry.readers.len();
+                *bytes -= entry.bytes();
+                entry.readers.retain(|reader| {
+                    let is_meant = is_meant(*reader);
+                    taken.extend(is_meant.then_some(*reader));
+                    !is_meant
+                });
+                if entry.readers.is_empty() {
+                    self.keys.fetch_sub(1, Relaxed);
+                    self.filter.leave(filtered(self.hash(&entry.key)));
+                    return false;
+                }
+                *items += entry.readers.len();
+                *bytes += entry.bytes();
+                true
+            });
+        }
+        taken
+    }
+
     /// Lets keys go until there are no more than `limit`; their readers are to be told by `tell`.
     pub fn shrink(&self, limit: usize, tell: impl FnMut(&[u8], &[u64])) {
         let excess = Cell::new(self.len().saturating_sub(limit));
@@ -348,6 +378,18 @@ mod tests {
         assert!(table.items() < 100, "{}", table.items());
         assert_eq!(totals(&table), counted(&table));
         assert!(table.take(b"k").is_some_and(|readers| readers.ends_with(&[99_998, 99_999])));
+    }
+
+    #[test]
+    fn readers_that_are_not_meant_keep_their_keys() {
+        let table = Table::default();
+        for (shard, key, reader) in [(1, b"a", 1), (1, b"a", 2), (1, b"b", 1), (2, b"c", 3)] {
+            table.remember((GroupId(shard), key), reader, 10, |_| true);
+        }
+        assert_eq!(table.take_readers(GroupId(1), |reader| reader != 2), BTreeSet::from([1]));
+        assert_eq!(totals(&table), counted(&table));
+        let left = [b"a", b"b", b"c"].map(|key| table.take(key).map(Readers::into_vec));
+        assert_eq!(left, [Some(vec![2]), None, Some(vec![3])]);
     }
 
     #[test]

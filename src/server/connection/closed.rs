@@ -87,7 +87,7 @@ impl Connection {
                     || self.age() >= WATCH
                         && self.server.context.view().and_then(|view| view.leader(shard.id)) != before
             }
-            Obstacle::Fills(_) | Obstacle::Mirror(_) | Obstacle::Journal => is_long,
+            Obstacle::Fills(_) | Obstacle::Mirror(_) | Obstacle::Mirrors | Obstacle::Journal => is_long,
             // Work would hold up all clients of a Redis, which then runs what they have sent.
             Obstacle::Script | Obstacle::Lock(_) | Obstacle::Move | Obstacle::Turn => false,
         }
@@ -129,10 +129,17 @@ impl Connection {
         }
         // It waits for work at the leader, unless its sender says otherwise.
         self.delay.has_met_work = true;
-        tokio::select! {
-            biased;
-            outcome = &mut outcome => return Some(outcome),
-            () = Box::pin(self.until_abandoned()) => {}
+        let mut flushed = None;
+        loop {
+            let overdue = Box::pin(self.pushes_overdue(sent, flushed));
+            tokio::select! {
+                biased;
+                outcome = &mut outcome => return Some(outcome),
+                () = Box::pin(self.until_abandoned()) => break,
+                () = overdue => {}
+            }
+            Box::pin(self.flush_cache_ahead()).await;
+            flushed = Some(Instant::now());
         }
         self.session.client.set_closed(true);
         let outcome = outcome.await;

@@ -14,6 +14,7 @@ mod closed;
 mod closing;
 mod delay;
 pub(crate) mod handshakes;
+mod held_pushes;
 pub(crate) mod input;
 mod limits;
 pub mod listener;
@@ -105,6 +106,8 @@ pub(crate) struct Connection {
     /// To be sent, from `sent` on.
     pub(super) output: Vec<u8>,
     pub(super) sent: usize,
+    /// While the parts of a split request use `output`: whether anything was unsent when they began.
+    pub(super) unsent_aside: Option<bool>,
     /// While its socket takes nothing: ends when its requests are to be read ahead.
     stall: Option<Pin<Box<Sleep>>>,
     /// What the others know of its memory.
@@ -191,6 +194,7 @@ impl Connection {
             input: Input::default(),
             output: Vec::new(),
             sent: 0,
+            unsent_aside: None,
             stall: None,
             holdings: Holdings::default(),
             runnable: false,

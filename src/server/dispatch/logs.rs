@@ -11,7 +11,7 @@ use slotcast_wire::slot::slot_of;
 
 use crate::server::dispatch::step::{Obstacle, Step};
 use crate::server::dispatch::turn::Turn;
-use crate::server::push::mirrored::{want_all_mirrors, want_mirror};
+use crate::server::push::mirrored::{are_mirrors_starting, want_all_mirrors, want_mirror};
 
 /// Whether it is a stream command that names an invalidation log.
 pub(super) fn reads_log(entry: &Entry) -> bool {
@@ -43,6 +43,12 @@ pub(super) fn want_logs(turn: &Turn<'_>, entry: &Entry, args: Args<'_>) -> Optio
     if matches!(entry.name, "invalidations|subscribe" | "invalidations|status") {
         // These report each shard by itself, so one that is down must not hold them up.
         want_all_mirrors(turn.server);
+    }
+    // A mirror that begins later cannot say what has changed in between, and has the client drop everything.
+    let is_broadcast =
+        entry.name == "client|tracking" && args.iter().any(|word| word.eq_ignore_ascii_case(b"bcast"));
+    if is_broadcast && are_mirrors_starting(turn.server) {
+        return Some(Step::Retry(Obstacle::Mirrors));
     }
     let slots = &turn.view.as_ref().filter(|_| reads_log(entry))?.topology.slots;
     let names = args.iter().filter(|word| word.starts_with(LOG_PREFIX));

@@ -625,6 +625,16 @@ impl<'a> Dispatch<'a> {
         self.holder(self.turn.owner(slot).ok_or(Step::PARK)?)
     }
 
+    /// The stand-in of the shard that owns a slot, if the standalone port relays its reads.
+    pub fn relay_of(&mut self, slot: u16) -> Option<Arc<Shard>> {
+        let holder = self
+            .turn
+            .is_standalone()
+            .then(|| self.router.holder_of(&self.turn, self.client.session, slot))?
+            .ok()?;
+        holder.outbound.is_relayed.then(|| holder.clone())
+    }
+
     /// The shard in which a slot may be read now, without blocking the thread at its lock.
     pub fn readable_shard(&mut self, slot: u16) -> Result<&'a Arc<Shard>, Refusal> {
         let shard = self.router.shard_of(&self.turn, self.client.session, slot, false)?;

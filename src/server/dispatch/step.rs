@@ -65,6 +65,8 @@ pub enum Obstacle {
     Fills(Unsettled),
     /// It reads the invalidation log of a shard whose mirror is still being filled.
     Mirror(GroupId),
+    /// It asks for the changes of all shards, and some mirrors are still being filled. It goes on without those that take long.
+    Mirrors,
     /// A single node's disk is behind with its append-only log.
     Journal,
     /// CLIENT PAUSE.

@@ -64,7 +64,7 @@ fn unseen(shard: &Shard, message: &[u8], errands: &[Errand<'_>]) -> Option<Batch
             requests.iter().filter_map(|request| of_request(shard, request)).max()
         }
         Errand::Wake { request, .. } => of_request(shard, request),
-        Errand::Watch(_, key) => shard.fills.unsettled_for(key),
+        Errand::Watch(_, key) | Errand::Renew(_, key, _) => shard.fills.unsettled_for(key),
         _ => Some(newest),
     };
     errands.iter().filter_map(of_errand).max()
@@ -82,13 +82,17 @@ fn of_request(shard: &Shard, encoded: &[u8]) -> Option<BatchId> {
 
 /// A message with the reads of a pipeline that stand before the first that needs a fill, if there are any.
 fn independent_prefix(shard: &Shard, errands: &[Errand<'_>]) -> Option<Bytes> {
-    let [Errand::Read { proto, is_stamped, database, ref slots, ref requests }] = *errands else {
+    let [Errand::Read { proto, is_stamped, is_tracked, no_touch, database, ref slots, ref requests }] =
+        *errands
+    else {
         return None;
     };
     let count = requests.iter().take_while(|request| of_request(shard, request).is_none()).count();
     let prefix = Errand::Read {
         proto,
         is_stamped,
+        is_tracked,
+        no_touch,
         database,
         slots: slots.clone(),
         requests: requests[..count].to_vec(),

@@ -11,7 +11,7 @@ use slotcast_event_loop::spawn_joined;
 use slotcast_shard::Shard;
 use slotcast_shard::asker::{Asker, PieceReply};
 use slotcast_shard::forwarding::errand::{Errand, Write};
-use slotcast_shard::forwarding::outcome::{NEXT_SCRIPT, Outcome, Told};
+use slotcast_shard::forwarding::outcome::{Basis, NEXT_SCRIPT, Outcome, Told};
 use slotcast_shard::forwarding::span::Span;
 use slotcast_shard::forwarding::tag::Tag;
 use slotcast_shard::log::piece::PieceStep;
@@ -31,7 +31,7 @@ use crate::server::wait::pending::UNCERTAIN;
 pub async fn answer(
     server: &Arc<Server>,
     shard: &Arc<Shard>,
-    (message, &Write { tag, proto, .. }): (&Bytes, &Write<'_>),
+    (message, &Write { tag, proto, no_touch, .. }): (&Bytes, &Write<'_>),
 ) -> Option<Bytes> {
     let until = Instant::now() + patience(message.len());
     while Instant::now() < until {
@@ -47,8 +47,10 @@ pub async fn answer(
         let Some(admitted) = admitted else { break };
         match admitted? {
             Ok(jobs) if server.forwarded_scripts.lock().insert(tag.id()) => {
-                let running =
-                    spawn_joined(Class::Control, execute(server.clone(), shard.clone(), (tag, proto), jobs));
+                let running = spawn_joined(
+                    Class::Control,
+                    execute(server.clone(), shard.clone(), (tag, proto, no_touch), jobs),
+                );
                 if timeout_at(until, running).await.is_ok() {
                     return collect(shard, tag);
                 }
@@ -96,12 +98,12 @@ fn collect(shard: &Shard, tag: Tag) -> Option<Bytes> {
 async fn execute(
     server: Arc<Server>,
     shard: Arc<Shard>,
-    (tag, proto): (Tag, Proto),
+    (tag, proto, no_touch): (Tag, Proto, bool),
     (jobs, first): (Vec<Job>, Job),
 ) {
     let forwarded = Some((tag, shard.clone()));
-    let attendant =
-        Attendant { server: server.clone(), asker: Asker::default(), proto, leads: true, forwarded };
+    let asker = Asker { tracking: tag.is_tracked, no_touch, ..Asker::default() };
+    let attendant = Attendant { server: server.clone(), asker, proto, leads: true, forwarded };
     let slot = first.slot;
     let left = Vec::from_iter(jobs.iter().map(|job| (job.for_sender.clone(), job.watched.is_some())));
     // Taken before: what is read may be newer, never older.
@@ -136,14 +138,15 @@ async fn execute(
         left.into_iter().map_while(|(left, is_transaction)| Some((left?.lock().take()?, is_transaction))),
     );
     let encode = move || match (bytes, &mut answers[..]) {
-        (Some(_), [(only, is_transaction)]) => {
-            only.bytes.splice(..0, stamp);
-            if *is_transaction {
-                span.put(&mut only.bytes);
+        (Some(_), answers @ [_, ..]) => {
+            let read = Vec::from_iter(answers.iter_mut().map(|(answer, _)| std::mem::take(&mut answer.read)));
+            let outcome = ran(answers, stamp, span);
+            if !tag.is_tracked {
+                return outcome;
             }
-            Outcome::Ran { told: only.told(*is_transaction, &only.sent_tally()), took: only.took }.bytes()
+            let read = read.iter().map(|keys| keys.iter().map(|key| &**key).collect()).collect();
+            Basis { lineage, index: before, read }.around(&outcome)
         }
-        (Some(_), several @ [_, ..]) => joined(several),
         (Some(error), []) if !error.is_empty() => failure(&error),
         _ if has_gone => Outcome::Gone.bytes(),
         _ => Outcome::Again.bytes(),
@@ -158,6 +161,16 @@ async fn execute(
 /// The outcome of a query whose first job has ended with this error. The others have not run.
 fn failure(error: &[u8]) -> Vec<u8> {
     Outcome::Done { index: 0, reached: 1, refused: Vec::new(), told: Told::of(error) }.bytes()
+}
+
+/// The outcome of the jobs that have run. Only one that is alone gets the stamp, and the span if it is a transaction.
+fn ran(answers: &mut [(Answer, bool)], stamp: Vec<u8>, span: Span) -> Vec<u8> {
+    let [(only, is_transaction)] = answers else { return joined(answers) };
+    only.bytes.splice(..0, stamp);
+    if *is_transaction {
+        span.put(&mut only.bytes);
+    }
+    Outcome::Ran { told: only.told(*is_transaction, &only.sent_tally()), took: only.took }.bytes()
 }
 
 /// The outcome of several jobs, each with whether it is a transaction.

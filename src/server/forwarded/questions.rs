@@ -14,6 +14,7 @@ use slotcast_event_loop::spawn_joined;
 use slotcast_keyspace::Keyspace;
 use slotcast_keyspace::lock_queue::Lock;
 use slotcast_keyspace::locked::Needs;
+use slotcast_keyspace::memory::slot::KeyVersion;
 use slotcast_keyspace::parking::{Priority, TakenLock, is_contended};
 use slotcast_keyspace::territory::Territory;
 use slotcast_raft::group::Group;
@@ -21,7 +22,7 @@ use slotcast_session::verdict::Copies;
 use slotcast_shard::Shard;
 use slotcast_shard::asker::{Asker, Occasion};
 use slotcast_shard::forwarding::errand::{Errand, put_version};
-use slotcast_shard::forwarding::outcome::{Outcome, Told};
+use slotcast_shard::forwarding::outcome::{Basis, Outcome, Told};
 use slotcast_shard::log::request::parse_logged;
 use slotcast_wire::reply::{Proto, Reply};
 use slotcast_wire::request::Request;
@@ -146,14 +147,13 @@ fn look(
     let mut is_final = true;
     let mut each = |errand| match errand {
         Errand::Index => index(server, first, group),
-        Errand::Read { proto, is_stamped, database, slots, requests } => {
-            read(server, first.database(database), (proto, is_stamped), &slots, &requests).into()
+        Errand::Read { proto, is_stamped, is_tracked, no_touch, database, slots, requests } => {
+            let asker = Asker { stamped: is_stamped, no_touch, ..Asker::default() };
+            let read = || read(server, first.database(database), (proto, asker), &slots, &requests);
+            if is_tracked { with_basis(first, read) } else { read() }.into()
         }
-        Errand::Watch(database, key) => {
-            let (shard, slot, mut version) = (first.database(database), slot_of(key), Vec::new());
-            put_version(&mut version, shard.lock(&Needs::Slot(slot), shard.stamp.now()).stamp(key));
-            if first.ownership.serves(slot) { Outcome::of(0, &version) } else { Outcome::Gone }.bytes().into()
-        }
+        Errand::Watch(database, key) => watched_version(first, database, key, None).into(),
+        Errand::Renew(database, key, seen) => watched_version(first, database, key, Some(seen)).into(),
         Errand::Wake { database, waits, request } => {
             let found = find(first.database(database), request);
             is_final &= !waits || found.as_ref().is_none_or(|(finds, _)| *finds);
@@ -199,12 +199,38 @@ fn look(
     Some(Ok((outcomes, is_final)))
 }
 
+/// The outcome of reads, with the position that they include.
+fn with_basis(shard: &Shard, read: impl FnOnce() -> Vec<u8>) -> Vec<u8> {
+    // Taken before: what is read may be newer, never older.
+    let basis = Basis { lineage: shard.history.lineage(), index: shard.history.applied(), read: Vec::new() };
+    let outcome = read();
+    if outcome == Outcome::Again.bytes() { outcome } else { basis.around(&outcome) }
+}
+
+/// The outcome that names a key's version. If the key was `seen` absent and may have been written since, that version stays.
+fn watched_version(first: &Arc<Shard>, database: u32, key: &[u8], seen: Option<u32>) -> Vec<u8> {
+    let shard = first.database(database);
+    let slot = slot_of(key);
+    let locked = shard.lock(&Needs::Slot(slot), shard.stamp.now());
+    let is_untouched = |seen: &u32| {
+        let version = format!("{}-absent-{seen}", first.history.lineage());
+        locked.is_absent(key) && locked.is_untouched_since(key, version.as_bytes())
+    };
+    let mut version = Vec::new();
+    put_version(
+        &mut version,
+        seen.filter(|seen| !is_untouched(seen)).map_or(locked.stamp(key), KeyVersion::Absent),
+    );
+    drop(locked);
+    if first.ownership.serves(slot) { Outcome::of(0, &version) } else { Outcome::Gone }.bytes()
+}
+
 /// Probes an errand's locks, whether or not the loop has stalled: their holder may be another worker.
 fn probe(first: &Arc<Shard>, errand: &Errand<'_>, priority: Priority<'_>) -> Result<(), TakenLock> {
     let (database, requests) = match errand {
         Errand::Read { database, requests, .. } => (database, &requests[..]),
         Errand::Wake { database, request, .. } => (database, std::slice::from_ref(request)),
-        Errand::Watch(database, key) => {
+        Errand::Watch(database, key) | Errand::Renew(database, key, _) => {
             return first.database(*database).keyspace.probe([Lock::Slot(slot_of(key))], priority);
         }
         _ => return Ok(()),
@@ -239,7 +265,7 @@ impl Territory for Ranges<'_> {
 fn read(
     server: &Server,
     shard: &Shard,
-    (proto, stamped): (Proto, bool),
+    (proto, asker): (Proto, Asker),
     slots: &[(u16, u16)],
     requests: &[&[u8]],
 ) -> Vec<u8> {
@@ -248,8 +274,7 @@ fn read(
         let Some(command) = parse_logged(encoded, &mut request) else { return Outcome::Gone.bytes() };
         let (args, mark) = (request.args(encoded), bytes.len());
         let needs = needs(command, args).map_or(Needs::Nothing, Needs::closed);
-        let occasion =
-            Occasion::local(shard.stamp.now(), shard.stamp.seed(), Asker { stamped, ..Asker::default() });
+        let occasion = Occasion::local(shard.stamp.now(), shard.stamp.seed(), asker);
         if is_overdue(shard, (command, args), occasion.now, server.context.clock.now()) {
             return Outcome::Again.bytes();
         }

@@ -229,7 +229,7 @@ fn submit(server: &Arc<Server>, shard: &Arc<Shard>, message: &[u8], measures: bo
             }
             Err(_) => return Taken::Waits,
         };
-        let asker = Asker { tracking: write.is_tracked, ..Asker::default() };
+        let asker = Asker { tracking: write.is_tracked, no_touch: write.no_touch, ..Asker::default() };
         let attendant = || Attendant {
             server: server.clone(),
             asker,
@@ -428,9 +428,18 @@ mod tests {
             let requests = ["EVAL return 0", request].map(|text| OwnedArgs::from_iter(text.split(' ')));
             let requests = requests.iter().map(OwnedArgs::encoded).collect();
             let write = Write {
-                tag: Tag { life: 1, number: 1, floor: 0, units: 1, kept: None, is_stamped: false },
+                tag: Tag {
+                    life: 1,
+                    number: 1,
+                    floor: 0,
+                    units: 1,
+                    kept: None,
+                    is_stamped: false,
+                    is_tracked: false,
+                },
                 proto: Proto::Resp2,
                 is_tracked: false,
+                no_touch: false,
                 may_fail: false,
                 user: b"",
                 units: b"",

@@ -1,13 +1,14 @@
 //! Where effects meet the connections that care: the shards' observer.
 //!
-//! Every copy of a shard applies every change, so a node tells the connections it serves itself; nodes need no
-//! channel between them for it. Called under the locks of the slots concerned (see `shard::observer`).
+//! Every replica of a shard applies every change, so a node tells the connections it serves itself. A replica calls this under the
+//! locks of the slots concerned (see `shard::observer`). For the other shards a [`Source`] does, from a mirror.
 //!
 //! Locks are taken in this order: a slot's, then [`Listeners`] or a stripe of the table, never one within the other,
 //! then an outbox's.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 
 use hashbrown::HashMap;
 use parking_lot::{Mutex, RwLock};
@@ -21,8 +22,10 @@ use slotcast_tracking::table::Table;
 use slotcast_wire::reply::Proto;
 use slotcast_wire::slot::slot_of;
 use tokio::sync::Notify;
+use tokio::time::Instant;
 
 use crate::server::push::outbox::Outbox;
+use crate::server::push::source::{Ports, Source, Trackers};
 
 /// A connection that tracks.
 struct Listener {
@@ -31,6 +34,7 @@ struct Listener {
     /// Who is told: itself or the one it redirects to; none: nobody can be.
     told: Option<Arc<Outbox>>,
     tracking: Tracking,
+    is_standalone: bool,
 }
 
 impl Listener {
@@ -42,11 +46,20 @@ impl Listener {
         }
     }
 
+    fn is_at(&self, ports: Ports) -> bool {
+        ports == Ports::All || self.is_standalone == (ports == Ports::Standalone)
+    }
+
     /// The connection it redirected to is gone.
     fn lose_target(&self) -> Arc<Listener> {
         self.source.client().profile.lock().redirect_broken = true;
         self.source.redirection_is_broken(self.tracking.redirect);
-        Arc::new(Listener { source: self.source.clone(), told: None, tracking: self.tracking.clone() })
+        Arc::new(Listener {
+            source: self.source.clone(),
+            told: None,
+            tracking: self.tracking.clone(),
+            ..*self
+        })
     }
 }
 
@@ -57,6 +70,8 @@ struct Listeners {
     broadcast: Prefixes<Arc<Listener>>,
     /// The connections that redirect to this one.
     redirected: HashMap<u64, BTreeSet<u64>>,
+    /// How many are at the standalone port.
+    standalone: usize,
 }
 
 impl Listeners {
@@ -75,11 +90,13 @@ impl Listeners {
         if target != 0 && listener.told.is_some() {
             self.redirected.entry(target).or_default().insert(id);
         }
+        self.standalone += usize::from(listener.is_standalone);
         self.by_id.insert(id, listener);
     }
 
     fn leave(&mut self, id: u64) -> Option<Arc<Listener>> {
         let listener = self.by_id.remove(&id)?;
+        self.standalone -= usize::from(listener.is_standalone);
         listener.tracking.prefixes.iter().for_each(|prefix| self.broadcast.leave(prefix, id));
         let target = listener.tracking.redirect;
         if let Some(sources) = self.redirected.get_mut(&target) {
@@ -99,6 +116,9 @@ pub struct Invalidation {
     listeners: RwLock<Listeners>,
     /// Of what is broadcast.
     outline: Arc<Outline>,
+    /// Set only when a change of the listeners is complete: one that changes its mode must not seem gone in between.
+    has_standalone: AtomicBool,
+    sources: Mutex<BTreeMap<GroupId, Arc<Source>>>,
     /// Slots that have moved, whose keys may still be remembered.
     moved: Mutex<Slots>,
     has_moved: Notify,
@@ -109,8 +129,16 @@ impl Invalidation {
     pub fn new(config: Arc<Config>) -> Self {
         let listeners = Listeners::default();
         let outline = listeners.broadcast.outline().clone();
-        let (moved, has_moved) = (Mutex::default(), Notify::new());
-        Self { config, table: Arc::default(), listeners: RwLock::new(listeners), outline, moved, has_moved }
+        Self {
+            config,
+            table: Arc::default(),
+            has_standalone: AtomicBool::new(false),
+            listeners: RwLock::new(listeners),
+            outline,
+            sources: Mutex::default(),
+            moved: Mutex::default(),
+            has_moved: Notify::new(),
+        }
     }
 
     /// From now on a `tracking-table-max-keys` that is lowered holds at once.
@@ -127,6 +155,18 @@ impl Invalidation {
     /// The keys that are remembered.
     pub fn table(&self) -> &Arc<Table> {
         &self.table
+    }
+
+    /// Where a shard's changes come from.
+    pub fn source(&self, shard: GroupId) -> Arc<Source> {
+        self.sources.lock().entry(shard).or_insert_with(|| Arc::new(Source::new(shard))).clone()
+    }
+
+    /// Lets go of the answers that have waited too long for a mirror, and of the sources that nothing uses.
+    pub fn tend_sources(&self, now: Instant) {
+        self.sources
+            .lock()
+            .retain(|_, source| !source.release_overdue(self, now) || Arc::strong_count(source) > 1);
     }
 
     /// The node is about to close a connection: the one that it redirects to is told to drop everything. Returns whether invalidations
@@ -150,6 +190,7 @@ impl Invalidation {
                 listeners.enter(listener.lose_target());
             }
         }
+        self.has_standalone.store(listeners.standalone > 0, SeqCst);
     }
 
     /// A connection turns tracking on, changes its mode or its protocol, or turns tracking off. `find` finds other
@@ -164,7 +205,7 @@ impl Invalidation {
         let mut listeners = self.listeners.write();
         listeners.leave(outbox.client().id);
         if !tracking.on {
-            return;
+            return self.has_standalone.store(listeners.standalone > 0, SeqCst);
         }
         let told = match tracking.redirect {
             0 => (proto == Proto::Resp3).then(|| outbox.clone()),
@@ -173,8 +214,10 @@ impl Invalidation {
         };
         let (source, tracking) = (outbox.clone(), tracking.clone());
         let is_broken = told.is_none() && tracking.redirect != 0;
-        let listener = Listener { source, told, tracking };
+        let is_standalone = outbox.client().profile.lock().port.standalone;
+        let listener = Listener { source, told, tracking, is_standalone };
         listeners.enter(if is_broken { listener.lose_target() } else { Arc::new(listener) });
+        self.has_standalone.store(listeners.standalone > 0, SeqCst);
     }
 
     /// Whether anybody may want to hear that this key has changed. Takes no lock.
@@ -195,7 +238,7 @@ impl Invalidation {
         for effect in effects {
             match effect {
                 Effect::Flushed if !self.config.startup.cluster_enabled => self.forget_all(),
-                Effect::Flushed => self.forget_shard(shard),
+                Effect::Flushed => self.forget_shard(shard, Ports::All),
                 Effect::Key { change: Change::Missed, .. } => {}
                 Effect::Key { key, .. } => {
                     if let Some(readers) = self.table.take(key) {
@@ -229,21 +272,6 @@ impl Invalidation {
     fn forget_all(&self) {
         self.table.take_all(|_, _| true, |_, _| {});
         for (_, listener) in self.listeners.read().in_order() {
-            listener.hear(None, Outbox::invalidate_all);
-        }
-    }
-
-    /// What this node's copy of the shard said can no longer be vouched for: its keys went, another state has taken its
-    /// place, or changes no longer come here. Those who have read keys of it, and those to whom its keys are broadcast,
-    /// are told to drop everything.
-    pub fn forget_shard(&self, shard: GroupId) {
-        let mut affected = BTreeSet::new();
-        self.table.take_all(|of, _| of == shard, |_, readers| affected.extend(readers.iter().copied()));
-        let listeners = self.listeners.read();
-        let affected = |id, listener: &&Arc<Listener>| {
-            listener.tracking.scope == Scope::Broadcast || affected.contains(id)
-        };
-        for (_, listener) in listeners.in_order().filter(|(id, listener)| affected(id, listener)) {
             listener.hear(None, Outbox::invalidate_all);
         }
     }
@@ -301,6 +329,55 @@ impl Invalidation {
         }
         for (_, listener) in keys().flat_map(|key| listeners.broadcast.of(key)) {
             listener.hear(author, Outbox::announce);
+        }
+    }
+}
+
+impl Trackers for Invalidation {
+    fn has_standalone(&self) -> bool {
+        self.has_standalone.load(SeqCst)
+    }
+
+    fn note_mirrored(&self, key: &[u8], author: Option<u64>) {
+        if let Some(readers) = self.table.take(key) {
+            self.tell(&readers, key, author);
+        }
+        if !self.outline.may_match(key) {
+            return;
+        }
+        let listeners = self.listeners.read();
+        for (prefix, listener) in listeners.broadcast.of(key).filter(|(_, listener)| listener.is_standalone) {
+            listener.hear(author, |outbox| {
+                outbox.broadcast(prefix, key);
+                outbox.announce();
+            });
+        }
+    }
+
+    fn note_moved(&self, slots: &Slots) {
+        Invalidation::note_moved(self, slots);
+    }
+
+    fn remember(&self, shard: GroupId, reader: u64, key: &[u8]) {
+        Invalidation::remember(self, shard, reader, key);
+    }
+
+    fn revoke(&self, reader: u64, key: Option<&[u8]>) {
+        if let Some(listener) = self.listeners.read().by_id.get(&reader) {
+            listener.hear(None, |outbox| {
+                key.map_or_else(|| outbox.invalidate_all(), |key| outbox.invalidate(key))
+            });
+        }
+    }
+
+    fn forget_shard(&self, shard: GroupId, ports: Ports) {
+        let spared = |(id, listener): (&u64, &Arc<Listener>)| (!listener.is_at(ports)).then_some(*id);
+        let spared = BTreeSet::from_iter(self.listeners.read().by_id.iter().filter_map(spared));
+        let readers = self.table.take_readers(shard, |reader| !spared.contains(&reader));
+        for (id, listener) in self.listeners.read().in_order() {
+            if readers.contains(id) || listener.tracking.scope == Scope::Broadcast && listener.is_at(ports) {
+                listener.hear(None, Outbox::invalidate_all);
+            }
         }
     }
 }

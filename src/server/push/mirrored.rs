@@ -6,10 +6,12 @@ use std::time::Duration;
 use slotcast_base::id::GroupId;
 use slotcast_base::version;
 use slotcast_shard::Shard;
+use slotcast_shard::forwarding::answered::Answered;
 use slotcast_tracking::ring::Ring;
 use tokio::time::{Instant, timeout};
 
 use crate::server::Server;
+use crate::server::push::source::Trackers;
 
 /// A mirror takes the place of a replica that is further behind than this. Requests pass over that replica only later.
 const MAX_LAG: Duration = Duration::from_secs(1);
@@ -42,6 +44,31 @@ pub fn want_mirror(server: &Server, shard: GroupId) -> bool {
 pub fn want_all_mirrors(server: &Server) {
     let Some(view) = server.context.view() else { return };
     view.topology.shards.keys().for_each(|shard| _ = want_mirror(server, *shard));
+}
+
+/// Passes the answers of a shard's leader on to their connections, in step with the mirror if any client here tracks keys.
+pub fn pass_on(server: &Server, shard: GroupId, answers: Vec<Answered>) {
+    let trackers = &*server.invalidation;
+    if answers.is_empty() || !trackers.has_standalone() {
+        return answers.into_iter().for_each(Answered::send);
+    }
+    let source = trackers.source(shard);
+    let is_wanted = source.is_mirrored() || want_mirror(server, shard);
+    source.deliver(trackers, answers, is_wanted, Instant::now());
+}
+
+/// Begins all mirrors that are needed. Returns whether one is about to have caught up.
+pub fn are_mirrors_starting(server: &Server) -> bool {
+    let Some(view) = server.context.view() else { return false };
+    let needed = view.topology.shards.keys().filter(|shard| want_mirror(server, **shard));
+    needed.filter(|shard| server.invalidation.source(**shard).is_starting(Instant::now())).count() > 0
+}
+
+/// Waits until none is.
+pub async fn await_mirrors(server: &Server) {
+    while are_mirrors_starting(server) {
+        let _ = timeout(LOOK, server.context.rings.mirrors.progress.notified()).await;
+    }
 }
 
 /// Waits for a shard's log, as the standalone port has it, to be `enough`.

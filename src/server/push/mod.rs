@@ -13,3 +13,5 @@ pub mod outbox;
 pub mod publisher;
 pub mod receipt;
 pub mod redirects;
+pub mod source;
+pub(crate) mod staleness;

@@ -16,6 +16,7 @@ use slotcast_keyspace::event::Occurrence;
 use slotcast_keyspace::locked::{Lookups, Publication};
 use slotcast_shard::forwarding::messages::MessageId;
 use slotcast_shard::observer::Observer;
+use slotcast_tracking::origin::{Cause, Origin};
 use slotcast_tracking::ring::Ring;
 use slotcast_tracking::rings::Rings;
 use slotcast_tracking::segment::Touched;
@@ -23,6 +24,7 @@ use slotcast_tracking::slots::Slots;
 
 use crate::server::push::invalidation::Invalidation;
 use crate::server::push::notifications::Notifications;
+use crate::server::push::source::Source;
 
 /// Bytes of each invalidation log, however many share the budget: a few segments, or even who listens all the time is too late.
 const MIN_WINDOW: usize = 256 << 10;
@@ -32,6 +34,7 @@ pub struct Observed {
     shard: GroupId,
     notifications: Arc<Notifications>,
     invalidation: Arc<Invalidation>,
+    source: Arc<Source>,
     rings: Arc<Rings>,
     ring: Arc<Ring>,
     /// In a cluster.
@@ -51,7 +54,8 @@ impl Observed {
     ) -> Self {
         let ring = rings.open(shard, window(&config.live(), &rings));
         let always_keeps_log = config.startup.cluster_enabled;
-        Self { shard, notifications, invalidation, rings, ring, always_keeps_log, metrics }
+        let source = invalidation.source(shard);
+        Self { shard, notifications, invalidation, source, rings, ring, always_keeps_log, metrics }
     }
 
     fn keeps_log(&self) -> bool {
@@ -83,7 +87,20 @@ impl Observer for Observed {
         self.invalidation.note_moved(slots);
         if self.keeps_log() {
             self.ring.note_moved(index, slots);
+            let first = self.count_of(index);
             self.ring.note(index, slots.iter().map(Touched::Slot));
+            self.caused(index, first, Cause::Move);
+        }
+    }
+
+    fn count_of(&self, index: u64) -> u64 {
+        self.ring.count_of(index)
+    }
+
+    fn caused(&self, index: u64, first: u64, cause: Cause) {
+        let changes = first..self.count_of(index);
+        if !changes.is_empty() {
+            self.ring.note_origin(Origin { index, changes, cause });
         }
     }
 
@@ -116,9 +133,8 @@ impl Observer for Observed {
     }
 
     fn replaced(&self, lineage: u64, index: u64) {
-        self.ring.restart(lineage, index);
+        self.source.forget_replica(&*self.invalidation, || self.ring.restart(lineage, index));
         self.rings.notify();
-        self.invalidation.forget_shard(self.shard);
     }
 
     fn skipped(&self) {
@@ -139,6 +155,7 @@ impl Observer for Observed {
 
     fn remember(&self, reader: u64, key: &[u8]) {
         self.invalidation.remember(self.shard, reader, key);
+        self.source.note_replica_read();
     }
 }
 

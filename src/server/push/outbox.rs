@@ -155,6 +155,12 @@ impl Outbox {
         self.waiting.load(Ordering::Acquire)
     }
 
+    /// Whether the queued invalidations say that everything may have changed; `None`: there are none.
+    pub fn invalidations(&self) -> Option<bool> {
+        let invalidations = &self.queues.lock().invalidations;
+        (invalidations.is_everything() || invalidations.bytes() > 0).then(|| invalidations.is_everything())
+    }
+
     /// Moves what is queued behind everything that is in `out`, invalidations in this form; whether there was anything.
     #[inline]
     pub fn drain(&self, form: Form, out: &mut Vec<u8>) -> bool {

@@ -43,6 +43,8 @@ async fn fetch_one(server: &Server, home: &Shard, sha: &[u8]) -> Option<(Sha, Ar
     let question = Errand::Read {
         proto: Proto::Resp2,
         is_stamped: false,
+        is_tracked: false,
+        no_touch: false,
         database: 0,
         slots: Vec::new(),
         requests: vec![show.encoded()],

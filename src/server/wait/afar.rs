@@ -75,6 +75,8 @@ impl Connection {
         let ask = |(shard, slots): &(Arc<Shard>, Vec<_>)| {
             shard.outbound.ask(&Errand::Read {
                 is_stamped: false,
+                is_tracked: false,
+                no_touch: false,
                 proto,
                 database: 0,
                 slots: slots.clone(),

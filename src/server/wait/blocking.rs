@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::task::Poll;
 
 use slotcast_session::shared::clients::Unblocked;
+use slotcast_session::state::tracking::Scope;
 use slotcast_shard::Shard;
 use slotcast_shard::asker::PieceReply;
 use slotcast_shard::blocking::waiters::Waiter;
@@ -34,6 +35,7 @@ impl Connection {
     /// Waits for an element, or for the end of the wait. May be dropped, and called again. `length`: the request's in the input.
     pub(crate) async fn wait_in_queue(&mut self, place: &mut Place, length: &mut usize) -> Deferred {
         let until = self.wait_until(place.timeout);
+        place.resume();
         loop {
             let (shard, waiter) = (place.shard.clone(), place.waiter.clone());
             if let Some(answer) = &mut place.answer {
@@ -101,6 +103,17 @@ impl Connection {
         }
     }
 
+    /// Has a tracking client drop the keys of a blocking read behind its reply, which their invalidations may have passed.
+    fn invalidate_again(&self, place: &Place) {
+        let tracking = &self.session.tracking;
+        let may_cache = place.waiter.asker.tracking || tracking.scope == Scope::Broadcast;
+        if may_cache && tracking.redirect == 0 && !place.waiter.request().0.is_write() {
+            for key in &place.waiter.awaited.keys {
+                self.outbox.invalidate(key);
+            }
+        }
+    }
+
     /// Whether what was about to end its wait turns out not to concern it.
     fn stays_after_all(&mut self, place: &Place) -> bool {
         let Place { shard, waiter, .. } = place;
@@ -149,11 +162,7 @@ impl Connection {
     /// The stand-in at whose leader an XREAD goes on waiting. Routed anew, it might come to the replica that has just stopped.
     fn way_on(&mut self, place: &Place) -> Option<Arc<Shard>> {
         let is_read = !place.waiter.request().0.is_write();
-        let view = self
-            .server
-            .context
-            .view()
-            .filter(|_| is_read && self.session.port.standalone && !self.session.tracking.on)?;
+        let view = self.server.context.view().filter(|_| is_read && self.session.port.standalone)?;
         let (keys, database) = (&place.waiter.awaited.keys, place.shard.keyspace.number);
         let slot = slot_of(keys.first()?);
         let is_of_one_slot = database == 0 && keys.iter().all(|key| slot_of(key) == slot);
@@ -246,6 +255,9 @@ impl Connection {
         }
         if !place.is_plain_read() {
             self.note_write(place.shard.id, index);
+        }
+        if place.is_overtaken {
+            self.invalidate_again(place);
         }
         self.output.extend_from_slice(bytes);
         Deferred::Answered

@@ -7,19 +7,23 @@ use std::time::Duration;
 
 use redis_protocol::resp2::types::OwnedFrame;
 use slotcast_base::id::NodeId;
+use slotcast_command::error::CommandError;
 use slotcast_keyspace::locked::Needs;
 use slotcast_keyspace::memory::record::Record;
 use slotcast_keyspace::rdb::content::Content;
 use slotcast_keyspace::rdb::payload::dump;
 use slotcast_session::state::migration::Migration;
 use slotcast_session::state::transaction::{Queued, Watched};
+use slotcast_shard::Shard;
+use slotcast_shard::asker::PieceReply;
+use slotcast_shard::forwarding::errand::{Errand, read_version};
 use slotcast_tools::client::failure::Failure;
 use slotcast_tools::client::large::staging::{Destination, Expiry, Outcome};
 use slotcast_tools::client::nodes::Nodes;
 use slotcast_tools::client::reply::{first_reply, printable};
 use slotcast_tools::client::{large, target};
 use slotcast_wire::args::OwnedArgs;
-use slotcast_wire::reply::Reply;
+use slotcast_wire::reply::{Proto, Reply};
 use slotcast_wire::slot::slot_of;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -31,6 +35,7 @@ use crate::server::dispatch::Dispatch;
 use crate::server::dispatch::requester::ABORTED;
 use crate::server::dispatch::scripts::busy::wait_for_script;
 use crate::server::dispatch::step::{Obstacle, Refusal, Step, Task};
+use crate::server::wait::frames::replies;
 use crate::server::wait::pending::Deferred;
 
 /// How often a key is sent that changes each time.
@@ -91,6 +96,44 @@ fn read_parcel(dispatch: &mut Dispatch<'_>, key: &[u8]) -> Result<Option<Parcel>
         return Err(Refusal::Passing(Obstacle::Lease(shard.clone())));
     }
     Ok(parcel)
+}
+
+/// The same from the leader, for a node without a replica. A key that changes meanwhile is read again.
+async fn fetch_parcel(stand_in: &Shard, database: u32, key: &[u8]) -> Result<Option<Parcel>, Refusal> {
+    let ask = async |errand: Errand<'_>| match stand_in.outbound.ask(&errand).await {
+        Ok(PieceReply::Applied { bytes, refused, .. }) if refused.is_empty() => Ok(bytes),
+        _ => Err(Refusal::Passing(Obstacle::Rejection)),
+    };
+    let version = ask(Errand::Watch(database, key)).await?;
+    let stamp = read_version(&mut &version[..]).map_err(|_| Refusal::PARK)?;
+    let requests = [&b"PTTL"[..], b"DUMP"].map(|name| OwnedArgs::from_iter([name, key]));
+    let requests = requests.iter().map(OwnedArgs::encoded).collect();
+    let read = Errand::Read {
+        proto: Proto::Resp2,
+        is_stamped: false,
+        is_tracked: false,
+        no_touch: false,
+        database,
+        slots: Vec::new(),
+        requests,
+    };
+    let bytes = ask(read).await?;
+    if ask(Errand::Watch(database, key)).await? != version {
+        return Err(Refusal::Passing(Obstacle::Turn));
+    }
+    let mut frames = replies(&bytes).map(|reply| first_reply(reply).ok().flatten().map(|(frame, _)| frame));
+    match (frames.next().flatten(), frames.next().flatten()) {
+        (Some(OwnedFrame::Error(error)), _) | (_, Some(OwnedFrame::Error(error))) => {
+            Err(Refusal::Lasting(CommandError(error.into())))
+        }
+        (Some(OwnedFrame::Integer(-2)), _) | (_, Some(OwnedFrame::Null)) => Ok(None),
+        (Some(OwnedFrame::Integer(left)), Some(OwnedFrame::BulkString(payload))) => Ok(Some(Parcel {
+            watched: Watched { database, key: key.into(), stamp },
+            ttl: u64::try_from(left).map_or(0, |left| left.max(1)),
+            value: Packed::Payload(payload),
+        })),
+        _ => Err(Refusal::Passing(Obstacle::Rejection)),
+    }
 }
 
 impl Connection {
@@ -174,7 +217,15 @@ impl Connection {
     /// A key as it is now, if there is one.
     async fn pack(&mut self, key: &[u8]) -> Result<Option<Parcel>, String> {
         loop {
-            let obstacle = match self.dispatching(|dispatch| read_parcel(dispatch, key)) {
+            // In one turn, since that uses up what was confirmed.
+            let found = self.dispatching(|dispatch| {
+                dispatch.relay_of(slot_of(key)).ok_or_else(|| read_parcel(dispatch, key))
+            });
+            let packed = match found {
+                Ok(stand_in) => fetch_parcel(&stand_in, self.session.database, key).await,
+                Err(here) => here,
+            };
+            let obstacle = match packed {
                 Ok(parcel) => return Ok(parcel),
                 Err(Refusal::Lasting(error)) => return Err(error.0.into_owned()),
                 Err(Refusal::Passing(obstacle)) => obstacle,

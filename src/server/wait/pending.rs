@@ -38,6 +38,8 @@ pub struct Deadlines {
     pub waits_since: Option<Millis>,
     /// Its connection has read on to find the end of its input.
     pub has_read_ahead: bool,
+    /// How often its transaction was repeated with newer versions of absent keys.
+    pub renewals: u8,
     /// It has come back from a run, and begins no other.
     pub goes_alone: bool,
 }
@@ -109,6 +111,7 @@ impl Obstacle {
             | Obstacle::Journal
             | Obstacle::Layout
             | Obstacle::Mirror(_)
+            | Obstacle::Mirrors
             | Obstacle::Move
             | Obstacle::Pause
             | Obstacle::Room

@@ -23,6 +23,10 @@ pub struct Place {
     pub(crate) timeout: Duration,
     /// There was nothing for it at first.
     pub(crate) has_waited: bool,
+    /// Its connection has begun to wait for it. Pushes interrupt that wait.
+    pub(crate) was_awaited: bool,
+    /// Pushes were sent while its answer was on its way.
+    pub(crate) is_overtaken: bool,
     /// It may have been passed over, and has yet to look at its keys again.
     pub(crate) must_look: bool,
     /// Why it is about to end.
@@ -30,9 +34,16 @@ pub struct Place {
 }
 
 impl Place {
+    /// Its connection begins to wait, or has sent pushes and goes on.
+    pub(crate) fn resume(&mut self) {
+        self.is_overtaken |= self.was_awaited && (self.answer.is_some() || !self.asks.is_empty());
+        self.was_awaited = true;
+    }
+
     /// It was asked and has found nothing: it can be asked again, and may have been passed over.
     pub(crate) fn go_on(&mut self) {
         self.has_waited = true;
+        self.is_overtaken = false;
         match self.ticket {
             Some(ticket) => self.shard.tickets.go_on(ticket),
             None => self.must_look = true,

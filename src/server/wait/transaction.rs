@@ -1,15 +1,18 @@
 //! An EXEC whose transaction executes elsewhere: in a shard's log, on its leader, or on a script's thread.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use slotcast_base::id::GroupId;
 use slotcast_base::version;
 use slotcast_command::error::CommandError;
+use slotcast_keyspace::memory::slot::KeyVersion;
 use slotcast_session::shared::serving::FRESH;
 use slotcast_session::state::reading::PinnedLog;
 use slotcast_session::state::transaction::Queued;
 use slotcast_shard::Shard;
 use slotcast_shard::asker::PieceReply;
+use slotcast_shard::forwarding::errand::{Errand, read_version};
 use slotcast_shard::forwarding::span::Span;
 use slotcast_shard::log::piece::PieceStep;
 use slotcast_shard::script::job::Answer;
@@ -31,6 +34,10 @@ use crate::server::wait::pending::{Deferred, Replies};
 
 /// A transaction's replies, and its times if it has executed on this node. `None`: nothing was done.
 type Executed = Option<(Replies, Option<Times>)>;
+
+/// How often a transaction is repeated with newer versions of its absent keys, and of how many. Beyond that it fails.
+const MAX_RENEWALS: u8 = 3;
+const MAX_RENEWED: usize = 512;
 
 const LOG_BEHIND: CommandError =
     CommandError::text("TRYAGAIN This node's copy of the invalidation log is behind");
@@ -76,6 +83,13 @@ impl Connection {
             self.send_later(bytes);
             return Deferred::Answered;
         };
+        if ends.is_none()
+            && let Some(shard) = shard.as_ref()
+            && Box::pin(self.renew_at_leader(shard, queued)).await
+        {
+            self.session.transaction.restore(std::mem::take(queued));
+            return Deferred::Again;
+        }
         let span = Span::behind(&bytes, ends.as_deref().unwrap_or_default())
             .filter(|_| self.session.port.standalone);
         if let Some(shard) = shard.as_ref().filter(|shard| span.is_some() || shard.outbound.is_relayed) {
@@ -95,6 +109,39 @@ impl Connection {
         *took = Some(times.total);
         self.dispatching(|dispatch| dispatch.put_together(queued, messages, &bytes, ends.as_deref(), &times));
         Deferred::Answered
+    }
+
+    /// A transaction has found a watched key changed. That may be an absent key for which no replica here has watched, and whose
+    /// version has only moved with a neighbour's removal. Gives such keys their present versions, and returns whether there was one.
+    async fn renew_at_leader(&mut self, shard: &Shard, queued: &mut Queued) -> bool {
+        let is_understood =
+            self.server.context.view().is_some_and(|view| view.topology.version >= version::RELAYED_TRACKING);
+        if !self.session.port.standalone || !is_understood || self.deadlines.renewals >= MAX_RENEWALS {
+            return false;
+        }
+        self.deadlines.renewals += 1;
+        let watched_here = BTreeSet::from_iter(queued.absences.iter().map(|(place, _)| *place));
+        let mut asked = Vec::new();
+        for (place, watched) in queued.watched.iter_mut().enumerate() {
+            if let KeyVersion::Absent(seen) = watched.stamp
+                && !watched_here.contains(&place)
+                && asked.len() < MAX_RENEWED
+            {
+                asked.push((
+                    shard.outbound.ask(&Errand::Renew(watched.database, &watched.key, seen)),
+                    watched,
+                ));
+            }
+        }
+        let mut is_renewed = false;
+        for (answer, watched) in asked {
+            if let Ok(PieceReply::Applied { bytes, .. }) = answer.await
+                && let Ok(version) = read_version(&mut &bytes[..])
+            {
+                is_renewed |= std::mem::replace(&mut watched.stamp, version) != version;
+            }
+        }
+        is_renewed
     }
 
     /// The invalidation log for a transaction that has executed on its leader. Clients take what it reads there as proof that they

@@ -26,7 +26,7 @@ use crate::server::connection::Connection;
 use crate::server::dispatch::afar::Afar;
 use crate::server::dispatch::piece::with_first_request;
 use crate::server::dispatch::step::{Obstacle, Task};
-use crate::server::push::mirrored::await_log;
+use crate::server::push::mirrored::{await_log, await_mirrors};
 use crate::server::recorder::{Ended, Recorder};
 use crate::server::script::attendant::Attendant;
 use crate::server::wait::pending::{Awaited, Deadlines, Deferred, Pending, Replies};
@@ -293,6 +293,7 @@ impl Connection {
                     return self.give_up(name);
                 }
             }
+            Obstacle::Mirrors => Box::pin(await_mirrors(&self.server)).await,
             Obstacle::Journal => self.wait_out_congestion().await,
             Obstacle::Pause => self.wait_out_pause().await,
             Obstacle::Room => self.server.room_changed().await,

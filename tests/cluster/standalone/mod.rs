@@ -12,6 +12,7 @@ mod outages;
 mod relaying;
 mod renames;
 mod requests;
+mod resizing;
 mod restoring;
 mod room;
 mod scripts;
@@ -22,6 +23,7 @@ mod stalled;
 mod stops;
 mod thaws;
 mod together;
+mod tracking;
 mod versions;
 mod watching;
 

@@ -18,7 +18,7 @@ fn with_a_follower(name: &str, through: &[&str]) -> (Cluster, usize) {
     (cluster, follower)
 }
 
-/// Two clients that are blocked, and two that only a replica of their node can feed.
+/// Two clients that are blocked, a subscriber that only a replica of their node can feed, and a cache.
 fn standing(cluster: &Cluster, node: usize) -> [Plain; 4] {
     let [mut worker, mut reader, mut subscriber, mut tracker] =
         [node; 4].map(|node| Plain::at(cluster, node));
@@ -40,7 +40,7 @@ fn until_closed(mut client: Plain) {
 #[test]
 fn a_replica_that_halts_keeps_no_request_waiting() {
     let (cluster, halts) = with_a_follower("halts", &["env", "SLOTCAST_PANIC_ON=poison"]);
-    let [mut worker, mut reader, subscriber, tracker] = standing(&cluster, halts);
+    let [mut worker, mut reader, subscriber, mut tracker] = standing(&cluster, halts);
     let mut log_reader = Plain::at(&cluster, halts);
     log_reader.send("XREAD BLOCK 0 PREFIX jobs STREAMS __inval__:{a} $");
     until_blocked(&cluster, halts, 3);
@@ -50,7 +50,11 @@ fn a_replica_that_halts_keeps_no_request_waiting() {
     // It ends without news, unless a mirror has taken the replica's place.
     let news = log_reader.0.next().map(|reply| super::shown(&reply));
     assert!(news.as_ref().is_none_or(|news| news == "(nil)" || news.contains("key jobs")), "{news:?}");
-    [subscriber, tracker].into_iter().for_each(until_closed);
+    until_closed(subscriber);
+    // It may have been told to drop everything, before the mirror took over.
+    while tracker.next() != "[invalidate [jobs]]" {
+        Plain::at(&cluster, halts + 1).ask("LPUSH jobs job");
+    }
 }
 
 #[test]

@@ -82,24 +82,12 @@ pub fn tracking_among(
     // The Sentinel port may have no password.
     let limit = (!session.port.sentinel).then(|| context.config.live().client_query_buffer_limit);
     tracking.check_size(limit)?;
-    if tracking.on && session.port.standalone && lacks_a_replica(context) {
-        return Err(CommandError::text(
-            "ERR CLIENT TRACKING at the standalone port needs a replica of every shard on this node: raise the number of replicas to that of the nodes",
-        ));
-    }
     if tracking.scope == Scope::Broadcast {
         session.check_hearing(context, &tracking.prefixes.iter().collect::<Vec<_>>())?;
     }
     session.track(tracking);
     reply.ok();
     Ok(Verdict::Tracking)
-}
-
-/// Only a shard's replicas learn of its changes.
-fn lacks_a_replica(context: &Context) -> bool {
-    context
-        .view()
-        .is_some_and(|view| view.topology.shards.values().any(|shard| !shard.copies.contains_key(&view.me)))
 }
 
 /// CLIENT TRACKINGINFO.

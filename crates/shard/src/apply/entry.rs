@@ -36,6 +36,8 @@ pub(crate) struct Entry<'a> {
     pub lacks_replies: bool,
     /// What the forwarded script that was answered last publishes.
     pub messages: Vec<&'a [u8]>,
+    /// Behind a [tracked](crate::forwarding::tag::Tag::is_tracked) tag: the keys that each of its jobs has read.
+    pub read: Option<Vec<Vec<&'a [u8]>>>,
     /// Behind a tag: the batch's messages, if this replica delivers them.
     pub delivery: Option<Box<Delivery<'a>>>,
     /// Takes the replies to a script's writes, which nobody reads.
@@ -67,6 +69,7 @@ impl<'a> Entry<'a> {
             left: None,
             lacks_replies: false,
             messages: Vec::new(),
+            read: None,
             delivery: None,
             unread: Vec::new(),
             answers: Vec::new(),

@@ -4,6 +4,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use slotcast_keyspace::locked::Needs;
+use slotcast_tracking::origin::Cause;
 use slotcast_wire::reply::{Proto, Reply};
 use tokio::time::Instant;
 
@@ -14,7 +15,7 @@ use crate::asker::{Asker, Occasion, PieceReply, RELAYED};
 use crate::forwarding::kept::MAX_SPARE;
 use crate::forwarding::messages::LoggedMessages;
 use crate::forwarding::outcome::NEXT_SCRIPT;
-use crate::forwarding::outcome::{Outcome, Told, read_answer};
+use crate::forwarding::outcome::{Basis, Outcome, Told, read_answer};
 use crate::forwarding::span::Span;
 use crate::forwarding::tag::Tag;
 use crate::log::mailbox::ReturnAddress;
@@ -94,8 +95,19 @@ impl ShardMachine {
         entry.lacks_replies = false;
         let asker = Asker { author: Some(RELAYED), stamped: tag.is_stamped, ..Asker::default() };
         let steps = (0..tag.units).map(|_| PieceStep::Logged).collect();
+        let first_change = tag.is_tracked.then(|| self.shard.observer.count_of(entry.index));
+        entry.read = tag.is_tracked.then(Vec::new);
         let (_, answer) =
             self.piece(Piece { asker, proto, ..Piece::of(ReturnAddress::here().0, steps) }, entry);
+        if let Some(first) = first_change {
+            self.shard.observer.caused(entry.index, first, Cause::Batch(tag.life, tag.number));
+        }
+        // Other batches of this entry may have changed its keys behind it.
+        let basis = entry.read.take().map(|read| Basis {
+            lineage: self.shard.history.lineage(),
+            index: entry.index.saturating_sub(1),
+            read,
+        });
         let (reached, answer) = match answer {
             PieceReply::Partly(reached, answer) => (reached, *answer),
             answer => (tag.units as usize, answer),
@@ -111,13 +123,9 @@ impl ShardMachine {
                 if transaction.is_some() {
                     Span { lineage: self.shard.history.lineage(), first: index, last: index }.put(&mut bytes);
                 }
-                Outcome::Done {
-                    index,
-                    reached,
-                    refused,
-                    told: Told { transaction, messages, ..Told::of(&bytes) },
-                }
-                .bytes()
+                let told = Told { transaction, messages, ..Told::of(&bytes) };
+                let outcome = Outcome::Done { index, reached, refused, told }.bytes();
+                basis.map(|basis| basis.around(&outcome)).unwrap_or(outcome)
             }
             _ => Outcome::Gone.bytes(),
         };
@@ -168,6 +176,9 @@ impl ShardMachine {
         if author == RELAYED {
             entry.messages.push(NEXT_SCRIPT);
         }
+        if let Some(read) = &mut entry.read {
+            read.push(told.read.clone());
+        }
         if entry.refused.is_some() {
             return None;
         }
@@ -204,7 +215,8 @@ mod tests {
             let id = MessageId { series: Series { publisher: 1, batch: number }, nth: 0 };
             let copies = vec![Copied { behind: 1, preceding: u32::MAX, request: &b"message"[..] }];
             let messages = LoggedMessages { id, steps: 1, lagging: Vec::new(), copies }.bytes();
-            let tag = Tag { life: 7, number, floor: 0, units: 2, kept: None, is_stamped: false };
+            let tag =
+                Tag { life: 7, number, floor: 0, units: 2, kept: None, is_stamped: false, is_tracked: false };
             let mut bytes = Vec::new();
             begin(NEWEST, LogTime(1), 1, &mut bytes);
             put_tag_with_messages(&tag, &messages, &mut bytes);

@@ -327,6 +327,7 @@ mod tests {
                 units: reads.len() as u32 + 2,
                 kept: Some(Proto::Resp2),
                 is_stamped: false,
+                is_tracked: false,
             };
             proposal::begin(5, LogTime(1), 1, &mut entry);
             proposal::put_tag(&tag, &mut entry);

@@ -36,6 +36,10 @@ pub enum Errand<'a> {
         proto: Proto,
         /// Whether they have stamps.
         is_stamped: bool,
+        /// Whether the outcome has a [`Basis`](crate::forwarding::outcome::Basis).
+        is_tracked: bool,
+        /// They do not count as uses of their keys.
+        no_touch: bool,
         /// The selected one.
         database: u32,
         /// The first and last slots that a read without keys walks over; none: all.
@@ -45,6 +49,8 @@ pub enum Errand<'a> {
     },
     /// Say the version of a key in a database.
     Watch(u32, &'a [u8]),
+    /// Say the present version of a key that was absent with this one, if it has stayed so; otherwise repeat this one.
+    Renew(u32, &'a [u8], u32),
     /// Say whether there is something for a blocking request in a database, and the ids that its `$` stand for. For version 5,
     /// which knows no [`Errand::Queue`].
     Wake {
@@ -83,6 +89,8 @@ pub struct Write<'a> {
     pub proto: Proto,
     /// Whether its client tracks what scripts read.
     pub is_tracked: bool,
+    /// Its jobs' reads do not count as uses of their keys.
+    pub no_touch: bool,
     /// Whether it can be answered with an error in place of its first step: not for a waiter.
     pub may_fail: bool,
     /// Whose the scripts are.
@@ -153,6 +161,24 @@ impl<'a> Script<'a> {
     }
 }
 
+impl Write<'_> {
+    fn put(&self, out: &mut Vec<u8>) {
+        out.push(if self.messages.is_empty() { 0 } else { 10 });
+        out.extend(self.tag.bytes());
+        let manner = u8::from(self.is_tracked) | u8::from(self.no_touch) << 1;
+        out.extend([(self.proto == Proto::Resp3).into(), manner, self.may_fail.into()]);
+        put_short_bytes(out, self.user);
+        put_short_bytes(out, self.units);
+        put_list(out, &self.scripts, |out, (place, script)| {
+            put_short(out, (*place).into());
+            script.put(out);
+        });
+        if !self.messages.is_empty() {
+            put_short_bytes(out, self.messages);
+        }
+    }
+}
+
 impl<'a> Errand<'a> {
     /// As a message of its own. Several of them, one after the other, are one too.
     pub fn bytes(&self, shard: GroupId) -> Vec<u8> {
@@ -174,31 +200,26 @@ impl<'a> Errand<'a> {
         let numbers =
             |out: &mut Vec<u8>, numbers: &[u64]| numbers.iter().for_each(|number| put_short(out, *number));
         match self {
-            Errand::Write(Write { tag, proto, is_tracked, may_fail, user, units, scripts, messages }) => {
-                out.push(if messages.is_empty() { 0 } else { 10 });
-                out.extend(tag.bytes());
-                out.extend([*proto == Proto::Resp3, *is_tracked, *may_fail].map(u8::from));
-                [user, units].into_iter().for_each(|bytes| put_short_bytes(out, bytes));
-                put_list(out, scripts, |out, (place, script)| {
-                    put_short(out, (*place).into());
-                    script.put(out);
-                });
-                if !messages.is_empty() {
-                    put_short_bytes(out, messages);
-                }
-            }
+            Errand::Write(write) => write.put(out),
             Errand::Index => out.push(1),
-            Errand::Read { proto, is_stamped, database, slots, requests } => {
-                numbers(
-                    out,
-                    &[if *is_stamped { 9 } else { 2 }, (*proto == Proto::Resp3).into(), (*database).into()],
-                );
+            Errand::Read { proto, is_stamped, is_tracked, no_touch, database, slots, requests } => {
+                if *is_tracked || *no_touch {
+                    out.extend([11, (*is_stamped).into(), (*is_tracked).into(), (*no_touch).into()]);
+                } else {
+                    out.push(if *is_stamped { 9 } else { 2 });
+                }
+                numbers(out, &[(*proto == Proto::Resp3).into(), (*database).into()]);
                 put_list(out, slots, |out, (first, last)| numbers(out, &[(*first).into(), (*last).into()]));
                 put_list(out, requests, |out, request| put_short_bytes(out, request));
             }
             Errand::Watch(database, key) => {
                 numbers(out, &[3, (*database).into()]);
                 put_short_bytes(out, key);
+            }
+            Errand::Renew(database, key, seen) => {
+                numbers(out, &[12, (*database).into()]);
+                put_short_bytes(out, key);
+                put_short(out, (*seen).into());
             }
             Errand::Wake { database, waits, request } => {
                 numbers(out, &[4, (*database).into(), (*waits).into()]);
@@ -240,25 +261,34 @@ impl<'a> Errand<'a> {
     fn read(from: &mut &'a [u8]) -> Result<Self, Malformed> {
         let proto = |from: &mut &[u8]| Ok(if read_flag(from)? { Proto::Resp3 } else { Proto::Resp2 });
         Ok(match take(from)? {
-            [kind @ (0 | 10)] => Errand::Write(Write {
-                tag: Tag::read(from)?,
-                proto: proto(from)?,
-                is_tracked: read_flag(from)?,
-                may_fail: read_flag(from)?,
-                user: read_short_bytes(from)?,
-                units: read_short_bytes(from)?,
-                scripts: read_list(from, |from| Ok((read_number(from)?, Script::read(from)?)))?,
-                messages: if kind == 0 { &[] } else { read_short_bytes(from)? },
-            }),
+            [kind @ (0 | 10)] => {
+                let tag = Tag::read(from)?;
+                let proto = proto(from)?;
+                let [manner] = take(from)?;
+                Errand::Write(Write {
+                    tag,
+                    proto,
+                    is_tracked: manner & 1 != 0,
+                    no_touch: manner & 2 != 0,
+                    may_fail: read_flag(from)?,
+                    user: read_short_bytes(from)?,
+                    units: read_short_bytes(from)?,
+                    scripts: read_list(from, |from| Ok((read_number(from)?, Script::read(from)?)))?,
+                    messages: if kind == 0 { &[] } else { read_short_bytes(from)? },
+                })
+            }
             [1] => Errand::Index,
-            [kind @ (2 | 9)] => Errand::Read {
-                is_stamped: kind == 9,
+            [kind @ (2 | 9 | 11)] => Errand::Read {
+                is_stamped: kind == 9 || kind == 11 && read_flag(from)?,
+                is_tracked: kind == 11 && read_flag(from)?,
+                no_touch: kind == 11 && read_flag(from)?,
                 proto: proto(from)?,
                 database: read_number(from)?,
                 slots: read_list(from, |from| Ok((read_number(from)?, read_number(from)?)))?,
                 requests: read_list(from, read_short_bytes)?,
             },
             [3] => Errand::Watch(read_number(from)?, read_short_bytes(from)?),
+            [12] => Errand::Renew(read_number(from)?, read_short_bytes(from)?, read_number(from)?),
             [4] => Errand::Wake {
                 database: read_number(from)?,
                 waits: read_flag(from)?,
@@ -297,7 +327,15 @@ mod tests {
 
     #[test]
     fn errands_come_back_and_no_cut_of_them_is_one() {
-        let tag = Tag { life: 7, number: 8, floor: 2, units: 3, kept: Some(Proto::Resp3), is_stamped: true };
+        let tag = Tag {
+            life: 7,
+            number: 8,
+            floor: 2,
+            units: 3,
+            kept: Some(Proto::Resp3),
+            is_stamped: true,
+            is_tracked: true,
+        };
         let databases = Some(Databases { requests: vec![1, 300], watched: vec![0] });
         let script = Script {
             requests: vec![b"a", b""],
@@ -311,6 +349,7 @@ mod tests {
                 tag,
                 proto: Proto::Resp3,
                 is_tracked: false,
+                no_touch: true,
                 may_fail: true,
                 user: b"u",
                 units: b"units",
@@ -321,6 +360,8 @@ mod tests {
             Errand::Read {
                 proto: Proto::Resp3,
                 is_stamped: true,
+                is_tracked: true,
+                no_touch: false,
                 database: 0,
                 slots: vec![],
                 requests: vec![b"r"],
@@ -328,11 +369,14 @@ mod tests {
             Errand::Read {
                 proto: Proto::Resp2,
                 is_stamped: false,
+                is_tracked: false,
+                no_touch: false,
                 database: 3,
                 slots: vec![(0, 16383)],
                 requests: vec![b"r"],
             },
             Errand::Watch(2, b"key"),
+            Errand::Renew(2, b"key", 300),
             Errand::Wake { database: 1, waits: true, request: b"w" },
             Errand::Copies { index: u64::MAX, replicas: 2, on_disk: Some(false), millis: 5 },
             Errand::Kill(true),

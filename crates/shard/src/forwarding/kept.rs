@@ -115,7 +115,15 @@ mod tests {
         let mut kept = Kept::default();
         (0..4).for_each(|number| kept.keep((1, number), vec![0], 0));
         kept.note_sent((1, 0));
-        let tag = |life| Tag { life, number: 4, floor: 2, units: 1, kept: None, is_stamped: false };
+        let tag = |life| Tag {
+            life,
+            number: 4,
+            floor: 2,
+            units: 1,
+            kept: None,
+            is_stamped: false,
+            is_tracked: false,
+        };
         kept.release(&tag(2));
         assert_eq!(there(&kept), [0, 1, 2, 3]);
         kept.release(&tag(1));

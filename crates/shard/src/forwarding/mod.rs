@@ -3,7 +3,7 @@
 //! The node with the connection is the *sender*. It keeps each write batch until its own replica has applied it, and sends it again
 //! whenever it is in doubt: a [`tag`] sees to it that only the first that reaches the log counts. Nothing here knows the bus.
 
-pub(crate) mod answered;
+pub mod answered;
 pub mod errand;
 pub mod fetching;
 pub mod fields;
@@ -14,3 +14,4 @@ pub mod outcome;
 pub mod queue_update;
 pub mod span;
 pub mod tag;
+pub mod tracked;

@@ -17,11 +17,12 @@ use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
 use crate::asker::{Asker, PieceReply};
-use crate::forwarding::answered::answered;
+use crate::forwarding::answered::{Answered, answered};
 use crate::forwarding::errand::{Errand, Script, TAG, Write};
 use crate::forwarding::fetching::Fetching;
 use crate::forwarding::outcome::Outcome;
 use crate::forwarding::tag::{Marks, QUESTIONS, Tag};
+use crate::forwarding::tracked::{Signatures, Tracked};
 use crate::log::mailbox::{ReturnAddress, send_all};
 use crate::log::piece::{Piece, PieceStep, outcome_timeout};
 
@@ -65,6 +66,7 @@ pub struct Outbound {
     pub news: Notify,
     /// The [version] that all nodes know, as whoever sends has last seen it.
     pub version: AtomicU16,
+    signatures: Signatures,
     state: Mutex<State>,
 }
 
@@ -98,6 +100,8 @@ struct Open {
     withdrawn: Option<usize>,
     /// The memory that it holds, once it is open only for the sake of its messages.
     late_bytes: Option<usize>,
+    /// Set if it is relayed for a tracking client.
+    tracked: Option<Box<Tracked>>,
 }
 
 impl Open {
@@ -120,6 +124,7 @@ impl Open {
             tag: Tag { units: 0, ..tag },
             proto: self.piece.proto,
             is_tracked: false,
+            no_touch: false,
             may_fail: false,
             user: &[],
             units: &[],
@@ -163,6 +168,7 @@ impl Outbound {
             is_relayed,
             news: Notify::new(),
             version: AtomicU16::default(),
+            signatures: Signatures::default(),
             state: Mutex::default(),
         }
     }
@@ -170,6 +176,11 @@ impl Outbound {
     /// What tells this sender from all others.
     pub fn life(&self) -> u64 {
         self.life
+    }
+
+    /// The connection whose relayed write batch this is, if it does not want to hear of its own changes and has no answer yet.
+    pub fn silent_author(&self, life: u64, number: u64) -> Option<u64> {
+        self.signatures.author_of(number).filter(|_| life == self.life)
     }
 
     /// Whether a job that only reads is sent as a [query](Tag::is_query). Not for a client that tracks its keys or wants a stamp: its
@@ -200,23 +211,43 @@ impl Outbound {
         let is_stamped = self.is_relayed
             && piece.asker.stamped
             && self.version.load(Relaxed) >= version::RELAYED_POSITIONS;
+        let tracks = self.is_relayed && (piece.asker.tracking || piece.asker.no_loop);
+        let is_understood = self.version.load(Relaxed) >= version::RELAYED_TRACKING;
+        let is_tracked = tracks && is_understood;
+        let no_touch = piece.asker.no_touch && is_understood;
+        let tracked = tracks.then(|| Box::new(Tracked::of(&piece, &units, is_tracked)));
         if self.is_relayed && reads.clone().count() == piece.steps.len() {
             let (proto, database) = (piece.proto, piece.database);
-            let bytes =
-                Errand::Read { proto, is_stamped, database, slots: Vec::new(), requests: reads.collect() }
-                    .bytes(self.shard);
-            return self.open(piece, bytes, None, false);
+            let bytes = Errand::Read {
+                proto,
+                is_stamped,
+                is_tracked,
+                no_touch,
+                database,
+                slots: Vec::new(),
+                requests: reads.collect(),
+            }
+            .bytes(self.shard);
+            return self.open(piece, tracked, bytes, None, false);
         }
         let sent = piece.steps.iter().filter(|step| !matches!(step, PieceStep::Read(_)));
         debug_assert!(!self.is_relayed || sent.clone().count() == piece.steps.len());
         let kept = self.is_relayed.then_some(piece.proto);
         let number = if self.is_query(&piece.steps, piece.asker) { QUESTIONS } else { 0 };
-        let tag =
-            Tag { life: self.life, number, floor: 0, units: sent.clone().count() as u32, kept, is_stamped };
+        let tag = Tag {
+            life: self.life,
+            number,
+            floor: 0,
+            units: sent.clone().count() as u32,
+            kept,
+            is_stamped,
+            is_tracked,
+        };
         let write = Write {
             tag,
             proto: piece.proto,
             is_tracked: piece.asker.tracking,
+            no_touch,
             may_fail: piece.asker.author.is_some() && !matches!(piece.steps[..], [PieceStep::Awaited(_)]),
             user: piece.scripts().next().map_or(&[], |job| job.caller.user()),
             units: &units,
@@ -229,18 +260,25 @@ impl Outbound {
                 .collect(),
         };
         let bytes = Errand::Write(write).bytes(self.shard);
-        self.open(piece, bytes, Some(tag), tag.is_query());
+        self.open(piece, tracked, bytes, Some(tag), tag.is_query());
     }
 
     /// Takes a question. It is answered as if applied, or else with [`PieceReply::NotLeader`].
     pub fn ask(&self, question: &Errand<'_>) -> oneshot::Receiver<PieceReply> {
         let (reply, answer) = ReturnAddress::here();
         let is_slow = matches!(question, Errand::Queue(_) | Errand::Copies { .. } | Errand::Read { .. });
-        self.open(Piece::of(reply, Vec::new()), question.bytes(self.shard), None, is_slow);
+        self.open(Piece::of(reply, Vec::new()), None, question.bytes(self.shard), None, is_slow);
         answer
     }
 
-    fn open(&self, piece: Piece, mut bytes: Vec<u8>, tag: Option<Tag>, is_slow: bool) {
+    fn open(
+        &self,
+        piece: Piece,
+        mut tracked: Option<Box<Tracked>>,
+        mut bytes: Vec<u8>,
+        tag: Option<Tag>,
+        is_slow: bool,
+    ) {
         let since = Instant::now();
         let mut state = self.state.lock();
         if state.is_closed {
@@ -252,6 +290,10 @@ impl Outbound {
         if let Some(tag) = tag {
             let floor = state.open.keys().next().map_or(number, |first| number.min(*first));
             bytes[TAG].copy_from_slice(&Tag { number, floor, ..tag }.bytes());
+        }
+        if let Some(tracked) = tracked.as_mut().filter(|_| is_write && piece.asker.no_loop) {
+            tracked.signature =
+                piece.asker.author.map(|author| self.signatures.sign((self.life, number), author));
         }
         state.open.insert(
             number,
@@ -265,6 +307,7 @@ impl Outbound {
                 is_hindered: false,
                 withdrawn: None,
                 late_bytes: None,
+                tracked,
             },
         );
         state.due.push(number);
@@ -394,6 +437,7 @@ impl Outbound {
                 late_room -= bytes;
                 errand.late_bytes = Some(bytes);
                 errand.since = now;
+                errand.tracked = None;
                 errand.withdraw(self.shard);
                 errand.piece.reply.give_up();
             } else {
@@ -407,8 +451,8 @@ impl Outbound {
         due.retain(|number| open.contains_key(number));
     }
 
-    /// Takes the answer to a message; none, if the call has failed.
-    pub fn hear(&self, numbers: &[u64], mut answer: &[u8], now: Instant) {
+    /// Takes the answer to a message; none, if the call has failed. Returns what is to be passed on to connections.
+    pub fn hear(&self, numbers: &[u64], mut answer: &[u8], now: Instant) -> Vec<Answered> {
         let (mut state, mut over, mut whole) = (self.state.lock(), Vec::new(), Vec::new());
         for number in numbers {
             let outcome = Outcome::read(&mut answer).unwrap_or(Outcome::Again);
@@ -431,23 +475,23 @@ impl Outbound {
                 Outcome::Part { length, offset, bytes } => {
                     state.fetched = Some(now);
                     if let Some(outcome) = state.fetching.add(*number, (length, offset), bytes) {
-                        whole.extend(state.open.remove(number).map(|errand| (errand.piece, outcome)));
+                        whole.extend(state.open.remove(number).map(|errand| (errand, outcome)));
                     }
                     self.news.notify_one();
                 }
                 outcome => {
                     state.fetching.remove(*number);
-                    over.extend(state.open.remove(number).map(|errand| (errand.piece, outcome)));
+                    over.extend(state.open.remove(number).map(|errand| (errand, outcome)));
                 }
             }
         }
         drop(state);
-        send_all(
-            whole
-                .into_iter()
-                .filter_map(|(piece, bytes)| answered(piece, Outcome::read(&mut &bytes[..]).ok()?)),
-        );
-        send_all(over.into_iter().filter_map(|(piece, outcome)| answered(piece, outcome)));
+        let whole = whole.into_iter().filter_map(|(errand, bytes)| {
+            answered(errand.piece, errand.tracked, Outcome::read(&mut &bytes[..]).ok()?)
+        });
+        let over =
+            over.into_iter().filter_map(|(errand, outcome)| answered(errand.piece, errand.tracked, outcome));
+        whole.chain(over).collect()
     }
 
     /// The replica has come to a tag: its piece, if it is one of this sender that is still waited for.
@@ -544,7 +588,15 @@ mod tests {
         assert_eq!(sent(&outbound), [(0, 0)]);
         outbound.begin_again();
         assert_eq!(sent(&outbound), [(0, 0), (1, 0)]);
-        let tag = |life, number| Tag { life, number, floor: 0, units: 1, kept: None, is_stamped: false };
+        let tag = |life, number| Tag {
+            life,
+            number,
+            floor: 0,
+            units: 1,
+            kept: None,
+            is_stamped: false,
+            is_tracked: false,
+        };
         assert!(outbound.take(&tag(8, 0)).is_none(), "another process's");
         assert_eq!(first.try_recv(), Err(oneshot::error::TryRecvError::Empty));
         assert!(outbound.take(&tag(7, 0)).is_some());

@@ -59,6 +59,41 @@ impl<'a> Told<'a> {
     }
 }
 
+/// The first byte of [`Outcome::Tracked`].
+const TRACKED: u8 = 10;
+
+/// What the replies to a tracking client's relayed requests rest on.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Basis<'a> {
+    /// The shard's history.
+    pub lineage: u64,
+    /// They include all changes up to this entry.
+    pub index: u64,
+    /// The keys that each job has read.
+    pub read: Vec<Vec<&'a [u8]>>,
+}
+
+impl<'a> Basis<'a> {
+    /// The bytes of an [`Outcome::Tracked`], from those of the outcome within it.
+    pub fn around(&self, outcome: &[u8]) -> Vec<u8> {
+        let mut out = Vec::with_capacity(outcome.len() + 32);
+        out.push(TRACKED);
+        put_short(&mut out, self.lineage);
+        put_short(&mut out, self.index);
+        put_list(&mut out, &self.read, |out, keys| put_list(out, keys, |out, key| put_short_bytes(out, key)));
+        out.extend_from_slice(outcome);
+        out
+    }
+
+    fn read(from: &mut &'a [u8]) -> Result<Self, Malformed> {
+        Ok(Basis {
+            lineage: read_short(from)?,
+            index: read_short(from)?,
+            read: read_list(from, |from| read_list(from, read_short_bytes))?,
+        })
+    }
+}
+
 /// What has become of an errand. Of a write only the log can say that it will never count: an earlier sending may still commit.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Outcome<'a> {
@@ -95,6 +130,8 @@ pub enum Outcome<'a> {
         /// How long it ran.
         took: Duration,
     },
+    /// The answer to a tracking client's errand.
+    Tracked(Basis<'a>, Box<Outcome<'a>>),
     /// The answer is kept, and has to be [fetched](crate::forwarding::fetching).
     Part {
         /// Of all of it.
@@ -122,6 +159,7 @@ impl<'a> Outcome<'a> {
             Outcome::Gone => vec![4],
             Outcome::NoRoom => vec![8],
             Outcome::Queued => vec![9],
+            Outcome::Tracked(basis, outcome) => basis.around(&outcome.bytes()),
             Outcome::Done { index, reached, refused, told } => {
                 let mut out = Vec::with_capacity(told.bytes.len() + 32);
                 [5, *index, *reached as u64].into_iter().for_each(|number| put_short(&mut out, number));
@@ -169,6 +207,10 @@ impl<'a> Outcome<'a> {
             [7] => Outcome::Ran { told: Told::read(from)?, took: Duration::from_micros(read_short(from)?) },
             [8] => Outcome::NoRoom,
             [9] => Outcome::Queued,
+            [TRACKED] => match Basis::read(from)? {
+                _ if from.first() == Some(&TRACKED) => return Err(Malformed),
+                basis => Outcome::Tracked(basis, Box::new(Outcome::read(from)?)),
+            },
             _ => return Err(Malformed),
         })
     }
@@ -195,6 +237,10 @@ mod tests {
             done(None),
             Outcome::Again,
             done(Some(None)),
+            Outcome::Tracked(
+                Basis { lineage: 7, index: 8, read: vec![vec![], vec![b"", b"k"]] },
+                Box::new(done(None)),
+            ),
             Outcome::Gone,
             Outcome::NoRoom,
             Outcome::Queued,

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 
 use slotcast_base::codec::{Malformed, put_short, put_u32, read_short, read_u32, take};
+use slotcast_base::version::{self, understood};
 use slotcast_wire::reply::Proto;
 
 /// Senders that are remembered; the one that has not written for the longest goes. It repeats a write for seconds only.
@@ -14,6 +15,9 @@ const MAX_RUNS: usize = 4096;
 
 /// A sender numbers its questions from here on, so that the numbers of its writes have no gaps.
 pub const QUESTIONS: u64 = 1 << 63;
+
+/// In the last byte of a tag: [`Tag::is_tracked`].
+const TRACKED: u8 = 0x10;
 
 /// Names a write batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,6 +34,9 @@ pub struct Tag {
     pub kept: Option<Proto>,
     /// Those replies are in RESP3 and have stamps.
     pub is_stamped: bool,
+    /// Their client tracks keys: the outcome has a [`Basis`](crate::forwarding::outcome::Basis), and the invalidation log notes
+    /// which changes are this batch's.
+    pub is_tracked: bool,
 }
 
 impl Tag {
@@ -43,10 +50,10 @@ impl Tag {
             .iter()
             .for_each(|part| out.extend_from_slice(&part.to_le_bytes()));
         put_u32(&mut out, self.units);
-        out.push(
-            self.kept
-                .map_or(0, |proto| if proto == Proto::Resp3 { 3 + u8::from(self.is_stamped) } else { 2 }),
-        );
+        let form = self
+            .kept
+            .map_or(0, |proto| if proto == Proto::Resp3 { 3 + u8::from(self.is_stamped) } else { 2 });
+        out.push(if self.is_tracked { form | TRACKED } else { form });
         out
     }
 
@@ -54,14 +61,16 @@ impl Tag {
     pub fn read(from: &mut &[u8]) -> Result<Tag, Malformed> {
         let mut next = || take(from).map(u64::from_le_bytes);
         let (life, number, floor, units) = (next()?, next()?, next()?, read_u32(from)?);
-        let form = take(from)?;
+        let [form] = take(from)?;
+        let is_tracked = form & TRACKED != 0 && understood() >= version::RELAYED_TRACKING;
+        let form = if is_tracked { form & !TRACKED } else { form };
         let kept = match form {
-            [0] => None,
-            [2] => Some(Proto::Resp2),
-            [3 | 4] => Some(Proto::Resp3),
+            0 => None,
+            2 => Some(Proto::Resp2),
+            3 | 4 => Some(Proto::Resp3),
             _ => return Err(Malformed),
         };
-        Ok(Tag { life, number, floor, units, kept, is_stamped: form == [4] })
+        Ok(Tag { life, number, floor, units, kept, is_stamped: form == 4, is_tracked })
     }
 
     /// Whether it names a *query*: a forwarded script or transaction that only reads. Neither such a tag nor its reply is ever logged.
@@ -171,7 +180,7 @@ mod tests {
     use super::*;
 
     fn tag(life: u64, number: u64, floor: u64) -> Tag {
-        Tag { life, number, floor, units: 1, kept: None, is_stamped: false }
+        Tag { life, number, floor, units: 1, kept: None, is_stamped: false, is_tracked: false }
     }
 
     proptest! {

@@ -18,9 +18,6 @@ use crate::slots::{self, Lead};
 
 /// A Sentinel that takes longer to answer is passed over.
 const SENTINEL_PATIENCE: Duration = Duration::from_secs(1);
-/// What a node says to a tracking client if it has no replica of the shard.
-const NO_REPLICA: [&str; 2] =
-    ["ERR This takes a replica of the shard", "ERR CLIENT TRACKING at the standalone port needs a replica"];
 
 /// What came of a request.
 #[derive(Clone, Debug, PartialEq)]
@@ -282,10 +279,6 @@ impl Link {
             }
             // Evictions need a leader too.
             "OOM" => may_fail && scene.setup.has(State::Full),
-            _ if NO_REPLICA.iter().any(|refusal| error.starts_with(refusal)) => {
-                self.move_on();
-                self.is_standing && (scene.nodes.len() > 3 || scene.has_failure())
-            }
             _ => false,
         };
         if !is_allowed {

@@ -168,6 +168,6 @@ mod tests {
         assert!(error("leader").contains("none, kill"));
         assert!(error("leader-kill-tiny").contains("counters"));
         assert!(error("cluster-kill-db").contains("databases"));
-        assert!(error("relay-kill-tracking").contains("not possible"));
+        assert!(error("relay-hungdisk-walks").contains("not possible"));
     }
 }

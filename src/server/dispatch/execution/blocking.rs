@@ -139,6 +139,8 @@ fn new_place(
         answer: None,
         timeout,
         has_waited: false,
+        was_awaited: false,
+        is_overtaken: false,
         must_look: false,
         end: None,
     })

@@ -24,6 +24,7 @@ use tokio::time::Instant;
 use crate::server::dispatch::afar::Afar;
 use crate::server::dispatch::step::{Obstacle, Refusal};
 use crate::server::dispatch::turn::Turn;
+use crate::server::push::mirrored::needs_mirror;
 
 /// The reads without keys that are about all keys.
 const WALKS: [&str; 4] = ["scan", "keys", "dbsize", "randomkey"];
@@ -112,11 +113,7 @@ impl<'a> Holders<'a> {
                 Refusal::Passing(Obstacle::Layout)
             });
         }
-        if let Some(known) = self
-            .chosen
-            .iter()
-            .find(|shard| shard.id == id && !(session.tracking.on && shard.outbound.is_relayed))
-        {
+        if let Some(known) = self.chosen.iter().find(|shard| shard.id == id) {
             return Ok(known.database(session.database));
         }
         let (Some(view), Some(stand_ins)) = (&turn.view, turn.stand_ins) else {
@@ -125,20 +122,18 @@ impl<'a> Holders<'a> {
         if view.topology.version < version::FORWARDING {
             return Err(Refusal::Lasting(NOT_YET));
         }
-        // Only a replica can tell a client of changes, so one that tracks keys waits for it.
+        // A relayed read can be tracked only by a mirror. Where there is to be none, a tracking client waits for the replica.
         let can_serve = |shard: &&Arc<Shard>| {
             shard.lend_proposer().as_ref().is_some_and(|proposer| {
-                view.serves(id) || session.tracking.on || can_follow(shard, proposer.group())
+                view.serves(id)
+                    || can_follow(shard, proposer.group())
+                    || session.tracking.on && !needs_mirror(turn.server, id)
             })
         };
         // A replica that is to go would miss the replies to its last writes. It is still open for a moment when the topology has forgotten it.
         let stays = view.keeps_copy(id);
         let holder = turn.shards.get(&id).filter(|_| stays).filter(can_serve).or_else(|| stand_ins.get(&id));
         let holder = holder.filter(|_| view.leader(id).is_some()).ok_or(Refusal::PARK)?;
-        if holder.outbound.is_relayed && session.tracking.on {
-            // After a start the replica takes a while to open.
-            return Err(if stays { Refusal::PARK } else { Refusal::Lasting(NO_REPLICA) });
-        }
         self.chosen.push(holder);
         Ok(holder.database(session.database))
     }

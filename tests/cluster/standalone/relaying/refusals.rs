@@ -1,4 +1,4 @@
-//! A refused EXEC or MIGRATE gets the same one reply, whichever node its client has come to.
+//! EXEC, MIGRATE and a read without a touch end the same way, whichever node their client has come to.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::{TcpListener, TcpStream};
@@ -107,8 +107,9 @@ fn migrate_answers_once_when_a_script_holds_its_key() {
     cluster.is_led_at_home();
     let target = TcpListener::bind("127.0.0.1:0").unwrap();
     let requests = format!("MIGRATE 127.0.0.1 {} k 0 60000; PING", target.local_addr().unwrap().port());
-    let [mut movers @ .., mut relayed] = clients(&cluster);
-    relayed.says(&format!("SET k 1; {requests}"), "OK; -ERR; PONG");
+    let mut movers = clients(&cluster);
+    let mut relayed = Plain::at(&cluster, RELAY);
+    relayed.says("SET k 1", "OK");
     let mut restores = Vec::new();
     for mover in &mut movers {
         mover.send(&requests);
@@ -126,4 +127,37 @@ fn migrate_answers_once_when_a_script_holds_its_key() {
         }
     });
     relayed.says("GET k", "1");
+    relayed.send(&requests);
+    await_restore(&target).write_all(b"+OK\r\n").unwrap();
+    assert_eq!([relayed.next(), relayed.next()], ["OK", "PONG"]);
+    relayed.says(&format!("GET k; {requests}"), "(nil); NOKEY; PONG");
+}
+
+#[test]
+fn an_absent_key_s_watch_fails_only_for_that_key() {
+    let cluster = with_a_relay("absent-watch");
+    let mut other = Plain::at(&cluster, 0);
+    for mut client in clients(&cluster) {
+        for (meanwhile, expected) in [("SET {k}n 1; DEL {k}n", "[1]"), ("SET k 1; DEL k", "(nil)")] {
+            client.says("DEL k; WATCH k", "0; OK");
+            other.ask(meanwhile);
+            client.says("MULTI; INCR k; EXEC", &format!("OK; QUEUED; {expected}"));
+            other.ask("DEL k");
+        }
+    }
+}
+
+#[test]
+fn a_relayed_read_leaves_its_key_untouched_if_its_client_asks() {
+    let cluster = with_a_relay("no-touch");
+    let mut client = Plain::at(&cluster, RELAY);
+    client.says("SET k 1; CLIENT NO-TOUCH ON", "OK; OK");
+    let payload = ["RESTORE", "k", "0"].map(|word| word.as_bytes().to_vec());
+    client.send("DUMP k");
+    let dumped = client.0.next().unwrap().as_bytes().unwrap().to_vec();
+    let options = ["REPLACE", "IDLETIME", "100000"].map(|word| word.as_bytes().to_vec());
+    client.0.call(payload.into_iter().chain([dumped]).chain(options));
+    client.says("GET k; MULTI; GET k; EXEC", "1; OK; QUEUED; [1]");
+    let idle = client.ask("OBJECT IDLETIME k");
+    assert!(idle.parse::<u32>().unwrap() > 50_000, "{idle}");
 }

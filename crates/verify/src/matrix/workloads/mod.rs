@@ -77,7 +77,7 @@ pub static WORKLOADS: [Workload; 13] = [
         ..row("filters", |case| filters::run(case).boxed_local())
     },
     row("pubsub", |case| pubsub::run(case).boxed_local()),
-    Workload { suits: tracking::suits, ..row("tracking", |case| tracking::run(case).boxed_local()) },
+    row("tracking", |case| tracking::run(case).boxed_local()),
     Workload {
         audit: |case| walks::audit(case).boxed_local(),
         // Its script writes with all slots reserved, so while no disk takes that entry, every read depends on it.

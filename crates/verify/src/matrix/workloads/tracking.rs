@@ -12,15 +12,7 @@ use tokio::time::timeout;
 
 use crate::matrix::link::{Link, Outcome, elements, integer, words};
 use crate::matrix::scene::{Case, HANG, LANES};
-use crate::matrix::setup::{Event, Setup, State, Way};
 use crate::node::metrics_address;
-
-/// A standalone port tracks keys only if its node has a replica of every shard. With more than three nodes and a shard for each, none has.
-pub fn suits(setup: &Setup) -> bool {
-    let all_relay =
-        setup.has(State::Shards) && matches!(setup.event, Event::Add | Event::Remove | Event::Zone);
-    setup.way == Way::Cluster || setup.way != Way::Relay && !all_relay
-}
 
 pub async fn run(case: Case) {
     join_all((0..LANES).map(|lane| cache(&case, lane))).await;

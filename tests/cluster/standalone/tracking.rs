@@ -1,0 +1,158 @@
+//! CLIENT TRACKING at nodes that lack replicas: a client is told what it would be told at a node that has them all.
+
+use slotcast_wire::frame::Frame;
+
+use super::{Plain, leader, start};
+use crate::import_cases::shown;
+use crate::nodes::{Cluster, NODES};
+
+/// A busy machine must not make a node flush its clients' caches.
+const PATIENT: [&str; 4] = ["--replica-max-staleness", "60000", "--durability", "memory"];
+
+/// A connection that tracks, and the keys that it was told to drop; `*` stands for all.
+pub(super) struct Tracker {
+    client: Plain,
+    pub told: Vec<String>,
+}
+
+impl Tracker {
+    pub fn at(cluster: &Cluster, node: usize, mode: &str) -> Tracker {
+        let mut client = Plain::at(cluster, node);
+        client.ask("HELLO 3");
+        client.says(&format!("CLIENT TRACKING ON {mode}"), "OK");
+        Tracker { client, told: Vec::new() }
+    }
+
+    /// Takes one frame, and returns it unless it is a push.
+    fn take(&mut self) -> Option<String> {
+        match self.client.0.next().expect("the connection stays") {
+            Frame::Push(push) => match &push[1] {
+                Frame::Array(keys) => self.told.extend(keys.iter().map(shown)),
+                _ => self.told.push("*".into()),
+            },
+            reply => return Some(shown(&reply)),
+        }
+        None
+    }
+
+    /// The last reply.
+    pub fn ask(&mut self, requests: &str) -> String {
+        let count = self.client.send(requests);
+        let replies = std::iter::repeat_with(|| self.take()).flatten();
+        replies.take(count).last().unwrap()
+    }
+
+    /// What it was told of all that is acknowledged. The keys a, b and c are in three shards.
+    fn news(&mut self) -> String {
+        self.ask("DEL {a}sync; DEL {b}sync; DEL {c}sync; PING");
+        self.told.sort();
+        std::mem::take(&mut self.told).join(" ")
+    }
+
+    pub fn until_told(&mut self, key: &str) {
+        while !self.told.iter().any(|told| told == key) {
+            self.take();
+        }
+        self.told.clear();
+    }
+}
+
+const READ: &str = "return~redis.call('get','{a}1')";
+const COPY: &str = "return~redis.call('set','{a}2',redis.call('get','{a}1'))";
+
+/// A mode, what the tracking client sends, and what it has been told once another node's client has changed all keys.
+const CASES: &[(&str, &str, &str)] = &[
+    ("", "GET {a}1; GET {a}1; EXISTS {b}1", "{a}1 {b}1"),
+    ("", "MGET {a}1 {b}1 {c}1", "{a}1 {b}1 {c}1"),
+    ("", "SET {a}1 own; GET {a}2; SET {b}1 own", "{a}2"),
+    ("", "MULTI; GET {b}1; PTTL {b}1; EXEC", "{b}1"),
+    ("", "MULTI; GET {a}1; SET {a}2 own; EXEC", "{a}1"),
+    ("", "EVAL_RO READ 1 {a}", "{a}1"),
+    ("", "EVAL COPY 1 {a}", "{a}1"),
+    ("", "XREAD BLOCK 0 STREAMS {a}stream 0", "{a}stream"),
+    ("OPTIN", "GET {a}1; CLIENT CACHING YES; GET {a}2; GET {b}1", "{a}2"),
+    ("OPTIN", "CLIENT CACHING YES; MULTI; GET {a}2; EXEC; GET {a}1; EVAL_RO READ 1 {a}", "{a}2"),
+    ("OPTIN", "GET {a}2; CLIENT CACHING YES; MGET {b}1 {c}1", "{b}1 {c}1"),
+    ("OPTOUT", "GET {a}1; CLIENT CACHING NO; GET {a}2; GET {c}1", "{a}1 {c}1"),
+    ("NOLOOP", "MGET {a}1 {a}2 {b}1; SET {a}1 own; DEL {b}1", "{a}2"),
+    ("NOLOOP", "GET {a}1; SET {a}1 own; GET {a}1", "{a}1"),
+    ("BCAST PREFIX {a}1 PREFIX {c}1", "SET {a}1 own; PING", "{a}1 {a}1 {c}1"),
+    ("BCAST PREFIX {a}2 PREFIX {b}1 NOLOOP", "EVAL COPY 1 {a}; SET {b}1 own", "{a}2 {b}1"),
+];
+
+fn tracks_in_all_modes(cluster: &Cluster, node: usize) {
+    let mut writer = Plain::at(cluster, node + 1);
+    let mut change_all = || writer.ask("MSET {a}1 v {a}2 v {b}1 v {c}1 v; XADD {a}stream * f v");
+    change_all();
+    for (mode, requests, expected) in CASES {
+        let mut tracker = Tracker::at(cluster, node, mode);
+        let reply = tracker.ask(&requests.replace("READ 1", &format!("{READ} 1")).replace("COPY", COPY));
+        assert!(!reply.starts_with('-'), "node {node}, {requests}: {reply}");
+        tracker.ask("PING");
+        change_all();
+        assert_eq!(tracker.news(), *expected, "node {node}, {mode}: {requests}");
+    }
+}
+
+fn tells_of_every_kind_of_change(cluster: &Cluster, node: usize) {
+    let mut writer = Plain::at(cluster, node + 1);
+    let mut tracker = Tracker::at(cluster, node, "");
+    for key in ["{a}1", "{b}1", "{c}1"] {
+        tracker.ask(&format!("GET {key}"));
+        tracker.ask(&format!("SET {key} own"));
+        tracker.ask("PING");
+        assert_eq!(std::mem::take(&mut tracker.told), [key], "its own write's push does not trail");
+        tracker.ask(&format!("SET {key} brief PX 50; GET {key}"));
+        if tracker.ask(&format!("EXISTS {key}")) == "1" {
+            tracker.until_told(key);
+        }
+        writer.ask(&format!("SET {key} v"));
+        tracker.news();
+    }
+    let mut target = Plain::at(cluster, node);
+    let id = target.ask("CLIENT ID");
+    target.ask("SUBSCRIBE __redis__:invalidate");
+    let mut redirecting = Plain::at(cluster, node);
+    redirecting.says(&format!("CLIENT TRACKING ON REDIRECT {id}"), "OK");
+    for key in ["{a}1", "{b}1", "{c}1"] {
+        redirecting.says(&format!("GET {key}"), "v");
+        writer.ask(&format!("SET {key} w"));
+        assert_eq!(target.next(), format!("[message __redis__:invalidate [{key}]]"));
+    }
+    tracker.ask("GET {b}1");
+    writer.says("FLUSHALL", "OK");
+    tracker.until_told("*");
+}
+
+#[test]
+fn a_client_is_told_the_same_whichever_replicas_its_node_has() {
+    // Each node leads one shard, follows one, and relays to one.
+    let cluster = start("tracking-anywhere", &[&PATIENT[..], &["--cluster-copies", "2"]].concat());
+    cluster.is_led_at_home();
+    for node in 0..NODES {
+        tracks_in_all_modes(&cluster, node);
+        tells_of_every_kind_of_change(&cluster, node);
+    }
+}
+
+#[test]
+fn a_mirror_that_is_out_of_date_flushes_its_clients_caches() {
+    let cluster = start("tracking-silent", &["--cluster-copies", "1", "--durability", "memory"]);
+    cluster.is_led_at_home();
+    let holder = leader(&cluster, "a");
+    let mut reader = Tracker::at(&cluster, holder + 1, "");
+    let mut listener = Tracker::at(&cluster, holder + 1, "BCAST");
+    reader.ask("GET a");
+    let mut waiting = Tracker::at(&cluster, holder + 1, "");
+    waiting.ask("GET a");
+    cluster.signal(holder, "STOP");
+    waiting.client.send("GET {a}other");
+    assert_eq!(
+        (waiting.take(), &waiting.told[..]),
+        (None, &["*".into()][..]),
+        "it does not wait for the reply"
+    );
+    reader.until_told("*");
+    listener.until_told("*");
+    cluster.signal(holder, "CONT");
+}
