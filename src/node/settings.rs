@@ -1,5 +1,6 @@
 //! The tasks that reconcile a node's configuration with its cluster.
 
+mod differences;
 mod events;
 mod memory;
 mod peers;
@@ -21,6 +22,7 @@ pub fn start(server: &Arc<Server>, bus: &Bus) {
     let peers = Peers::begin(context.clone(), bus.clone(), examiner.settings.clone());
     server.budget.is_provisional.store(true, Relaxed);
     spawn_boxed(memory::reconcile(server.clone(), peers.clone()));
+    spawn_boxed(differences::log(server.clone(), peers.clone()));
     spawn_boxed(events::follow(server.clone()));
     spawn_boxed(events::record(server.clone(), peers.clone()));
     spawn_boxed(users::reconcile(context.clone(), peers.clone()));

@@ -71,3 +71,19 @@ fn a_new_shard_is_first_led_at_home_also_with_a_long_election_timeout() {
     until(LIMIT, "it has a leader", || leader().is_some());
     assert_eq!(leader(), Some(0));
 }
+
+#[test]
+fn seeds_that_disagree_are_named_until_an_operator_has_chosen() {
+    let own = ["3 --timeout 0", "1 --timeout 0", "1 --timeout 900"];
+    let own = own.map(|flags| format!("--cluster-shards {flags}").split(' ').map(str::to_owned).collect());
+    let cluster = Cluster::start_differing("disagreeing", &[], &own);
+    let health = || Connection::open(cluster.ports[1]).lines("CLUSTER HEALTH").join("\n");
+    until(LIMIT, "health names it", || health().contains("cluster-shards is"));
+    for words in ["cluster-shards is", "Nodes differ in timeout"] {
+        let warns = |n| cluster.log(n).lines().any(|line| line.contains("WARN") && line.contains(words));
+        until(LIMIT, words, || (0..3).any(warns));
+    }
+    confirm(cluster.ports[1], "CLUSTER ARRANGE SHARDS 3");
+    let health = health();
+    assert!(!health.contains("cluster-shards") && health.contains("Nodes differ in timeout"), "{health}");
+}

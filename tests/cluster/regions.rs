@@ -138,8 +138,10 @@ fn a_region_goes_on_alone_and_the_former_home_begins_anew() {
     assert!(refused.contains("leave FORCE out"), "{refused}");
     (0..3).for_each(|n| cluster.kill(n));
     until(&cluster, "home is missed", || {
-        ask(cluster.ports[3], &["CLUSTER", "PROMOTE", "us"]).is_ok_and(|answer| answer.contains("us FORCE"))
+        lines(cluster.ports[3], "CLUSTER HEALTH").concat().contains("CLUSTER PROMOTE us FORCE")
     });
+    let unforced = ask(cluster.ports[3], &["CLUSTER", "PROMOTE", "us"]).unwrap();
+    assert!(unforced.contains("Home does not answer") && !unforced.contains("FORCE"), "{unforced}");
     let said = force(&cluster, 3);
     println!("{said:#?}");
     let begun = Instant::now();

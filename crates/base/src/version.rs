@@ -271,6 +271,13 @@ pub const BULLETINS: u16 = 8;
 /// A node tracks keys of shards that it has no replica of, so the Sentinels' master needs none of the first shard.
 pub const MASTER_OF_ANY_SHARD: u16 = 8;
 
+// Version 8: lost shards and formation
+
+/// A shard that has no replica left can begin anew, empty (`CLUSTER ABANDON`).
+pub const ABANDONED_SHARDS: u16 = 8;
+/// The topology records whether its numbers of shards and replicas are still those of a configuration.
+pub const CONFIGURED_SHAPE: u16 = 8;
+
 // Version 8: requests
 
 /// A client's request may have more than 1,048,576 arguments. Only the tools ask: nodes of any version apply such a request.

@@ -16,8 +16,9 @@ use tokio::time::sleep;
 /// The home goes first, so that it leads at once; the others only if it has not by then.
 const HOME_FIRST: Duration = Duration::from_secs(1);
 
-/// Initialises a group that `group`'s member is a founder of, unless others have.
-pub async fn found(group: Group, shard: Shard, timing: Timing) {
+/// Initialises a group that `group`'s member is a founder of, unless others have. `first_term`: 0, unless the shard was
+/// [abandoned](slotcast_topology::abandonment); then it has one founder.
+pub async fn found(group: Group, shard: Shard, first_term: u64, timing: Timing) {
     if !shard.founders.contains_key(&group.member()) {
         return;
     }
@@ -35,7 +36,11 @@ pub async fn found(group: Group, shard: Shard, timing: Timing) {
         .map(|(id, founder)| (*id, Member { node: founder.node, addr: founder.bus }))
         .collect();
     loop {
-        match group.initialize(members.clone()).await {
+        let initialized = match first_term {
+            0 => group.initialize(members.clone()).await,
+            term => group.initialize_alone(term).await,
+        };
+        match initialized {
             Ok(()) | Err(GroupError::Refused(_) | GroupError::Stopped(_)) => return,
             Err(error) => tracing::warn!("{}: the group cannot begin yet: {error}", group.id()),
         }

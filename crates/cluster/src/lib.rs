@@ -130,6 +130,8 @@ impl Cluster {
             halted: BTreeMap::new(),
             stopped: BTreeMap::new(),
             swept: 0,
+            cleared: 0,
+            uncleared: BTreeSet::new(),
             cluster: ClusterId(0),
             bequeathed: BTreeSet::new(),
         };
@@ -301,10 +303,13 @@ async fn live(identity: Arc<NodeIdentity>, founding: Founding, mut shards: Shard
         let cluster = enter(&identity, &founding).await;
         tracing::info!("this node ({}) belongs to cluster {cluster}", identity.site.me.short());
         let life = identity.life().borrow().clone();
-        summoning::listen(&identity, &life).await;
+        if life.resumed.is_some() {
+            futures::future::join(summoning::listen(&identity, &life), identity.inquire(cluster)).await;
+        }
         shards.cluster = cluster;
         let why = shards.follow(&life).await;
         identity.stopped.lock().clear();
+        identity.damaged.lock().clear();
         identity.panics.lock().clear();
         if identity.life().borrow().resumed.is_some() && identity.runs(life.incarnation).is_none() {
             continue; // It has gone over into another cluster, with what it has.

@@ -12,6 +12,7 @@ use slotcast_raft::halt::Halt;
 use slotcast_raft::machine::Machine;
 use slotcast_raft::state::{GroupError, GroupOptions, Member};
 use slotcast_raft::wal::flush::Condition;
+use slotcast_topology::abandonment::is_abandoned;
 use slotcast_topology::change::Change;
 use slotcast_topology::health::report::Position;
 use slotcast_topology::{Shard, Topology};
@@ -54,6 +55,10 @@ pub(super) struct Shards {
     pub stopped: BTreeMap<GroupId, (MemberId, String)>,
     /// As of this epoch nothing is on the disk that this node is to have no more.
     pub swept: u64,
+    /// The epoch of the last abandonment for which the disk was searched.
+    pub cleared: u64,
+    /// Abandoned shards whose former files could not be set aside yet.
+    pub uncleared: BTreeSet<GroupId>,
     /// The cluster of the life that is followed.
     pub cluster: ClusterId,
     /// Heirs whose beginning is on the disk.
@@ -124,8 +129,10 @@ impl Shards {
                 continue;
             }
             self.groups.skip(now.skips.iter().map(|skip| (skip.shard, skip.index, skip.checksum)));
+            self.identity.note_replicas(&now);
             self.bequeath(&now).await;
             self.close_unwanted(&now).await;
+            self.set_abandoned_aside(&now).await;
             self.discard_remains(&meta).await;
             self.close_halted().await;
             self.open_wanted(&now).await;
@@ -187,6 +194,36 @@ impl Shards {
         }
     }
 
+    /// Sets aside what is on the disk of groups that were given up. Until it is, nothing of their shards is opened or removed here.
+    async fn set_abandoned_aside(&mut self, topology: &Topology) {
+        let latest = topology.abandoned.values().map(|abandonment| abandonment.epoch).max().unwrap_or(0);
+        if latest == self.cleared && self.uncleared.is_empty() {
+            return;
+        }
+        let mut uncleared = BTreeSet::new();
+        for (id, member) in self.groups.remains(self.identity.site.snapshots.as_ref()).await {
+            // Letting go of a member removes the files of earlier ones.
+            if !is_abandoned(&topology.abandoned, id, member) || uncleared.contains(&id) {
+                continue;
+            }
+            match self.groups.abandon(&self.options(id, member)).await {
+                Ok(()) => tracing::warn!(
+                    "{id} was abandoned: what this node had of it is set aside, and never served"
+                ),
+                Err(error) => {
+                    if !self.uncleared.contains(&id) {
+                        tracing::error!(
+                            "{id} was abandoned, and what this node had of it is not set aside yet: {error}"
+                        );
+                    }
+                    uncleared.insert(id);
+                }
+            }
+        }
+        self.cleared = latest;
+        self.uncleared = uncleared;
+    }
+
     /// Lets go of what copies have left on the disk that this node is to have no more, also if they went while it was away.
     /// Not before somebody has just vouched for the topology: an old one may lack a copy.
     async fn discard_remains(&mut self, meta: &Group) {
@@ -198,8 +235,12 @@ impl Shards {
             return;
         }
         let wanted = self.wanted(&topology);
-        let is_left = |(group, _): &(GroupId, MemberId)| {
-            *group != GroupId::META && !wanted.contains_key(group) && !self.open.contains_key(group)
+        let is_left = |(group, member): &(GroupId, MemberId)| {
+            *group != GroupId::META
+                && !wanted.contains_key(group)
+                && !self.open.contains_key(group)
+                && !self.identity.is_abandoned(&topology, *group, *member)
+                && !self.uncleared.contains(group)
         };
         let snapshots = self.identity.site.snapshots.as_ref();
         let left: Vec<_> = self.groups.remains(snapshots).await.into_iter().filter(is_left).collect();
@@ -262,12 +303,13 @@ impl Shards {
     async fn open_wanted(&mut self, topology: &Topology) {
         let is_there = |id: &GroupId, member: &MemberId| {
             self.open.contains_key(id)
+                || self.uncleared.contains(id)
                 || self.halted.get(id).is_some_and(|halted| halted.member == *member)
                 || self.stopped.get(id).is_some_and(|(stopped, _)| stopped == member)
         };
         let wanted = self.wanted(topology).into_iter().filter(|(id, member)| !is_there(id, member));
         let starts = wanted.filter_map(|(id, member)| {
-            let start = self.start(id, member, topology.shards.get(&id)?.clone());
+            let start = self.start(id, member, topology.shards.get(&id)?.clone(), topology.first_term(id));
             Some(async move { (id, member, start.await) })
         });
         let mut starting = stream::iter(starts.collect::<Vec<_>>()).buffer_unordered(OPENING);
@@ -291,7 +333,8 @@ impl Shards {
     fn wanted(&self, topology: &Topology) -> BTreeMap<GroupId, MemberId> {
         let me = self.identity.site.me;
         let member = |(id, shard): (&GroupId, &Shard)| {
-            let member = shard.member_on(me)?;
+            let member =
+                shard.member_on(me).filter(|member| !self.identity.is_abandoned(topology, *id, *member))?;
             Some((
                 *id,
                 shard.bequeather_on(me).filter(|_| !self.bequeathed.contains(&member)).unwrap_or(member),
@@ -318,6 +361,7 @@ impl Shards {
         group: GroupId,
         member: MemberId,
         shard: Shard,
+        first_term: u64,
     ) -> impl Future<Output = Result<Open, GroupError>> + use<> {
         let (identity, view_publisher) = (self.identity.clone(), self.view_publisher.clone());
         let options = self.options(group, member);
@@ -325,8 +369,9 @@ impl Shards {
         async move {
             let group = groups.start(options, factory(group)).await?;
             let mut tasks = Tasks::default();
-            tasks.spawn(found(group.clone(), shard, identity.site.timing));
-            tasks.spawn(observe(group.clone(), view_publisher, identity.site.timing));
+            tasks.spawn(found(group.clone(), shard, first_term, identity.site.timing));
+            let observing = observe(group.clone(), view_publisher, identity.site.timing);
+            tasks.spawn(once_open(group.id(), identity.topology(), observing));
             tasks.spawn(keep_members(group.clone(), identity.clone()));
             tasks.spawn(announce(group.clone(), identity));
             Ok(Open { group, tasks })
@@ -362,6 +407,9 @@ impl Shards {
             Halt::TooNew(_) => None,
         });
         *self.identity.panics.lock() = panics.collect();
+        // After an I/O error the files may be intact.
+        let damaged = self.stopped.keys().copied().filter(|_| !self.groups.has_disk_failed());
+        *self.identity.damaged.lock() = damaged.collect();
         if self.groups.has_disk_failed() {
             return;
         }
@@ -386,6 +434,17 @@ impl Shards {
         if let Err(why) = propose(&self.identity, &change).await {
             tracing::warn!("{group}: no fresh member id for this node's replica yet: {why}");
         }
+    }
+}
+
+/// Holds a task back while its shard [is closed](Topology::is_closed). A member that nobody observes serves no requests.
+async fn once_open(
+    shard: GroupId,
+    mut topology: watch::Receiver<Arc<Topology>>,
+    task: impl Future<Output = ()>,
+) {
+    if topology.wait_for(|topology| !topology.is_closed(shard)).await.is_ok() {
+        task.await;
     }
 }
 

@@ -47,8 +47,8 @@ impl Inspector {
             && !is_former(cluster.0)
         {
             troubles.push(format!(
-                "is called from {addr} by another cluster ({cluster}), which misses a node here. If this node belongs there, stop it \
-                 and start it with an empty dir."
+                "is called from {addr} by another cluster ({cluster}), which misses a node here. If this node belongs there, stop it, \
+                 move its dir away and start it again."
             ));
         }
         let mut remarks = Vec::new();
@@ -80,7 +80,17 @@ impl Inspector {
         let positions = topology.shards.keys().filter_map(reached).chain(identity.panics.lock().clone());
         let groups = topology.shards.keys().filter_map(|id| identity.member_of(*id)).chain(identity.group());
         let voters = groups.filter_map(|group| Some((group.id(), settled_voters(&group)?))).collect();
-        Standing { is_governed, troubles, remarks, positions: positions.collect(), voters }
+        let empty = identity.empty_replicas(&topology);
+        let belongs_nowhere = identity.hello().phase == Phase::Empty;
+        Standing {
+            is_governed,
+            troubles,
+            remarks,
+            positions: positions.collect(),
+            voters,
+            empty,
+            belongs_nowhere,
+        }
     }
 
     /// The folder with files that were set aside, if there are any. Looks at the disk: blocking.

@@ -42,7 +42,7 @@ pub fn open_groups(bus: &Bus, durable: Option<&Durable>) -> io::Result<(Groups, 
             (past.members, Former::Life(memory))
         }
         Some(Err(why)) => {
-            let advice = "start the version that has written dir, or remove dir to join as an empty node";
+            let advice = "start the version that has written dir, or, if other nodes have replicas of its shards, move dir away to join as an empty node";
             return Err(io::Error::other(format!("{why}; {advice}")));
         }
         None if past.members.is_empty() => (BTreeMap::new(), Former::Nothing),

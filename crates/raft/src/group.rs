@@ -11,8 +11,8 @@ use openraft::errors::{
     ChangeMembershipError, ClientWriteError, ForwardToLeader, InitializeError, LinearizableReadError,
     RaftError,
 };
-use openraft::raft::ClientWriteResponse;
-use openraft::{ChangeMembers, RaftMetrics, ReadPolicy};
+use openraft::raft::{AppendEntriesRequest, ClientWriteResponse};
+use openraft::{ChangeMembers, EntryPayload, RaftMetrics, ReadPolicy};
 use slotcast_base::id::{GroupId, MemberId, NodeId};
 use slotcast_base::log_clock::LogClock;
 use slotcast_event_loop::class::Class;
@@ -21,12 +21,14 @@ use slotcast_net::bus::call::{Lane, Peer};
 use tokio::sync::{MutexGuard, watch};
 use tokio::time::{Instant, timeout};
 
+use crate::format::encoding::log_id_of;
 use crate::format::wire::{Answer, Message};
 use crate::member::inside::{FLUSH_TIMEOUT, Inside};
 use crate::proposal::{Done, Proposal};
 use crate::reads::lease::Lease;
+use crate::recovery::doubt::NOBODY;
 use crate::rpc::client::Client;
-use crate::runtime::types::TypeConfig;
+use crate::runtime::types::{Entry, Membership, TypeConfig, Vote};
 use crate::state::{GroupError, GroupState, Member};
 use crate::storage::attempts::Demand;
 use crate::wal::backlog::{PROPOSE_BYTES, RELAY_BYTES};
@@ -79,6 +81,22 @@ impl Group {
             RaftError::APIError(error) => GroupError::Refused(error.to_string()),
             RaftError::Fatal(error) => GroupError::Stopped(error.to_string()),
         })
+    }
+
+    /// The same for a group of this member alone, whose terms begin at `term`. A second call does nothing.
+    ///
+    /// openraft initialises groups in term 0 only, so the first entry comes as if from a leader of that term.
+    pub async fn initialize_alone(&self, term: u64) -> Result<(), GroupError> {
+        let options = &self.0.options;
+        let members = BTreeMap::from([(options.member, options.me.clone())]);
+        let alone = Membership::new(vec![BTreeSet::from([options.member])], members)
+            .map_err(|error| GroupError::Refused(error.to_string()))?;
+        let first = Entry { log_id: log_id_of(term, 0), payload: EntryPayload::Membership(alone) };
+        let vote = Vote::new_committed(term, NOBODY);
+        let request =
+            AppendEntriesRequest { vote, prev_log_id: None, entries: vec![first], leader_commit: None };
+        let appended = self.0.raft.append_entries(request).await;
+        appended.map(drop).map_err(|error| GroupError::Stopped(error.to_string()))
     }
 
     /// Proposes an entry and returns at once; `done` gets the outcome. Bound what you have in flight yourself:

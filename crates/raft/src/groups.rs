@@ -28,6 +28,7 @@ use crate::machine::Machine;
 use crate::member::driver;
 use crate::member::inside::{Inside, Members};
 use crate::member::queue::Queue;
+use crate::recovery::abandoned::set_entries_aside;
 use crate::recovery::doubt::Doubt;
 use crate::recovery::era::Descent;
 use crate::recovery::recovering::resolve_doubt;
@@ -365,6 +366,19 @@ impl Groups {
     pub async fn set_aside(&self, options: &GroupOptions) -> Result<(), GroupError> {
         let Some(dir) = SnapshotDir::of(options) else { return Ok(()) };
         dir.set_aside().await.map_err(|error| GroupError::Unavailable(error.to_string()))
+    }
+
+    /// Sets aside all that a member has on the disk whose group was given up, and lets go of it. It must not run.
+    pub async fn abandon(&self, options: &GroupOptions) -> Result<(), GroupError> {
+        let Some(wal) = self.wal() else { return Ok(()) };
+        let key = (options.group, options.member);
+        let unavailable = |error: io::Error| GroupError::Unavailable(error.to_string());
+        // The topology that says so goes first, or a restart could start the member without its files.
+        wal.flush().await.map_err(unavailable)?;
+        off_loop(&wal.disk(), move |disk| set_entries_aside(disk, key)).await.map_err(unavailable)?;
+        self.set_aside(options).await?;
+        self.discard(options).await;
+        Ok(())
     }
 
     /// The members of which there are entries or snapshots on the disk.

@@ -78,6 +78,8 @@ pub struct Session {
     pub replies: Replies,
     /// MULTI and WATCH.
     pub transaction: Transaction,
+    /// The topology's epoch at the first WATCH of that transaction.
+    pub watch_epoch: u64,
     /// CLIENT TRACKING.
     pub tracking: Tracking,
     tracking_changes: u64,
@@ -159,6 +161,7 @@ impl Session {
             asking: false,
             replies: Replies::On,
             transaction: Transaction::default(),
+            watch_epoch: 0,
             tracking: Tracking::default(),
             tracking_changes: 0,
             bytes_of_prefixes: 0,

@@ -60,6 +60,8 @@ pub enum Verdict {
     Plan(Box<DryRun>),
     /// Have this region go on without the others, then reply what may be missing.
     TakeOver(String),
+    /// Have these shards begin anew if they are lost, then reply what is gone.
+    Abandon(std::collections::BTreeSet<slotcast_base::id::GroupId>),
     /// The reply is written; show the connection all requests from now on.
     Monitor,
     /// Reply OK after so long.

@@ -66,6 +66,22 @@ pub enum Change {
         /// Its member.
         member: MemberId,
     },
+    /// Shards that have no replica left begin anew, empty (see [`abandonment`](crate::abandonment)).
+    Abandon {
+        /// They were found lost in the topology of this epoch; if there has been another since, nothing happens.
+        since: u64,
+        /// Each with the node where it begins.
+        founders: BTreeMap<GroupId, NodeId>,
+        /// When somebody asked for it.
+        now: Millis,
+    },
+    /// Such a shard is ready to serve.
+    Reopen {
+        /// Which.
+        shard: GroupId,
+        /// When it was abandoned.
+        epoch: u64,
+    },
     /// A shard gets another home among the nodes that hold copies of it; its leadership follows.
     Home {
         /// Which shard.
@@ -167,6 +183,7 @@ impl Change {
             Change::Arrange(_) | Change::Forget { .. } => false,
             Change::Reshape(_) | Change::Promote { .. } | Change::Spared { .. } => true,
             Change::Revive { .. } | Change::Skip(_) => true,
+            Change::Abandon { .. } | Change::Reopen { .. } => true,
             Change::NameMaster { .. } | Change::KeyspaceEvents { .. } => true,
             Change::Renew { id, .. } | Change::Home { id, .. } => *id == node,
             Change::Lead { leadership, .. } => leadership.node == node,
@@ -191,6 +208,7 @@ impl Change {
             Change::Inherit(_) => FIRST,
             Change::Promote { .. } => version::REGIONS,
             Change::Revive { .. } => version::SHARD_REVIVAL,
+            Change::Abandon { .. } | Change::Reopen { .. } => version::ABANDONED_SHARDS,
             Change::Skip(_) => version::ENTRY_SKIPS,
             Change::NameMaster { .. } => version::SENTINEL_MASTER,
             Change::KeyspaceEvents { .. } => version::SHARED_KEYSPACE_EVENTS,
@@ -215,8 +233,12 @@ impl Topology {
             Change::Replace { old, id, node } => self.replace(*old, *id, node),
             Change::Renew { group, id, member } => self.renew(*group, *id, *member),
             Change::Revive { shard, id, member } => self.revive(epoch, *shard, *id, *member),
+            Change::Abandon { since, founders, now } => {
+                *since == self.epoch && self.abandon(epoch, founders, *now)
+            }
+            Change::Reopen { shard, epoch } => self.reopen(*shard, *epoch),
             Change::Home { shard, id } => self.rehome(*shard, *id),
-            Change::Reshape(wish) => self.reshape(wish),
+            Change::Reshape(wish) => self.note_choice(wish) | self.reshape(wish),
             Change::Promote { region } => self.promote(region),
             Change::Inherit(heritage) => self.inherit(heritage),
             Change::Arrange(arrangement) => self.arrange(epoch, arrangement),
@@ -373,6 +395,9 @@ impl Topology {
     }
 
     fn lead(&mut self, shard: GroupId, leadership: Leadership) -> bool {
+        if leadership.term < self.first_term(shard) {
+            return false;
+        }
         let Some(shard) = self.shards.get_mut(&shard) else { return false };
         if shard.leadership.is_some_and(|known| known.term >= leadership.term) {
             return false;

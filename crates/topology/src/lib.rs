@@ -7,6 +7,7 @@
 //!
 //! A part of the slotcast server, without a stable API.
 
+pub mod abandonment;
 pub mod accounts;
 pub mod alone;
 pub mod arrangement;
@@ -15,6 +16,7 @@ pub mod capacity;
 pub mod change;
 pub mod copies;
 mod division;
+pub mod formation;
 pub mod gathering;
 pub mod health;
 pub mod memory_settings;
@@ -91,6 +93,12 @@ pub struct Topology {
     /// The `notify-keyspace-events` that clients have set for the cluster. Recorded since [`version::SHARED_KEYSPACE_EVENTS`].
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub keyspace_events: String,
+    /// The shards that have begun anew, empty. Recorded since [`version::ABANDONED_SHARDS`].
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub abandoned: BTreeMap<GroupId, Abandonment>,
+    /// Which numbers of `shape` no operator has chosen. Recorded since [`version::CONFIGURED_SHAPE`].
+    #[serde(default, skip_serializing_if = "Configured::is_none")]
+    pub configured: Configured,
 }
 
 /// How a cluster is to be divided.
@@ -100,6 +108,26 @@ pub struct Shape {
     pub shards: usize,
     /// Copies of each, as far as there are nodes.
     pub copies: usize,
+}
+
+/// Which numbers of the [`Shape`] are still those of a node's configuration. Once an operator has chosen one, the directive is moot.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Configured {
+    shards: bool,
+    copies: bool,
+}
+
+/// The last time that a shard was [abandoned](abandonment).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Abandonment {
+    /// The topology's epoch then.
+    pub epoch: u64,
+    /// The founder of the new group. Lower ids are members of a former one.
+    pub first_member: MemberId,
+    /// Lower terms are those of a former group.
+    pub first_term: u64,
+    /// The new group has yet to get the cluster's functions and scripts, and serves nobody.
+    pub is_closed: bool,
 }
 
 /// One process.

@@ -15,7 +15,8 @@ nodes: 3
 # 1: for programs written for a single Redis, which use any keys together or SELECT: redis-py's pipeline(), Django's set_many,
 #    Celery, RQ, BullMQ, a URL that ends in /1. On a running cluster, also send CLUSTER ARRANGE SHARDS 1, which keeps the keys.
 shards: 0
-# Nodes that hold a replica of each shard.
+# Nodes that hold a replica of each shard. With 1, a pod that has lost its volume stays unready, and its slots unserved, until you
+# send the CLUSTER ABANDON that CLUSTER HEALTH names.
 copies: 3
 
 auth:

@@ -10,6 +10,7 @@
 //! Steps for the taker go to the node that leads it, over the bus, one after the other; they may get lost or come twice.
 
 mod reconciliation;
+mod reopening;
 mod steps;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -73,6 +74,9 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// A migration that has got nowhere for so long is given up.
 const PATIENCE: Duration = Duration::from_secs(60);
 
+/// The migration of the transfers that [reopen](reopening) a shard. It comes before all others, which are numbered from 1.
+const REOPENING: u64 = 0;
+
 /// Why a worker has not answered.
 const STOPPING: &str = "this node is stopping";
 /// What a taker says to a giver whose log has lost a transfer.
@@ -84,10 +88,6 @@ const IMPORTING: &str = "slots do not move during an import";
 
 /// Carries migrations out whose giver this node leads, and takes what others bring; for ever.
 pub async fn migrate(cluster: &Cluster, hosted: &Hosted, config: Arc<Config>) {
-    futures::future::join(drive(cluster, hosted, config), keep_reconciled(cluster, hosted)).await;
-}
-
-async fn drive(cluster: &Cluster, hosted: &Hosted, config: Arc<Config>) {
     let taker =
         Arc::new(Taker { hosted: hosted.clone(), view: cluster.view(), config, coming: Mutex::default() });
     let desk = taker.clone();
@@ -96,7 +96,12 @@ async fn drive(cluster: &Cluster, hosted: &Hosted, config: Arc<Config>) {
         async move { encode(&desk.take(from, &body).await) }.boxed()
     };
     cluster.bus().serve(MIGRATION_SERVICE, Arc::new(answer));
-    let mut giver = Giver { cluster, hosted, taker, turn: 0, at_once: AT_ONCE, since: None };
+    let giver = || Giver { cluster, hosted, taker: taker.clone(), turn: 0, at_once: AT_ONCE, since: None };
+    futures::future::join3(drive(giver()), giver().reopen_shards(), keep_reconciled(cluster, hosted)).await;
+}
+
+async fn drive(mut giver: Giver<'_>) {
+    let cluster = giver.cluster;
     let mut changed = cluster.changed();
     loop {
         changed.mark_unchanged();
@@ -489,6 +494,7 @@ impl Taker {
         // Unit, length, transfer.
         let (id, step) = units.get(5..).and_then(|step| read_step(step).ok()).ok_or("it is no step")?;
         let shard = self.hosted.shards.load().get(&shard).cloned().ok_or("this node has no replica")?;
+        check_expected(&self.view.load().topology, shard.id, id, &step)?;
         if shard.ownership.standing(id) == TransferState::Unheard {
             reconcile(&shard, &self.view.load_full().topology).await?;
             if comes_again(&shard, id, &step) {
@@ -560,6 +566,24 @@ impl Taker {
         }
         Ok(coming.remove(&(from, shard)).map(|units| (shard, units)))
     }
+}
+
+/// A closed shard takes nothing but what [reopens](reopening) it. And no shard takes keys for a migration that is over: their source may
+/// be a replica that was abandoned, and has yet to hear of it.
+fn check_expected(
+    topology: &Topology,
+    taker: GroupId,
+    id: TransferId,
+    step: &TransferStep<'_>,
+) -> Result<(), String> {
+    if topology.is_closed(taker) != (id.migration == REOPENING) {
+        return Err(format!("{taker} is being opened, or has been"));
+    }
+    let is_over = topology.migrations.over.iter().any(|over| over.id == id.migration);
+    if is_over && !matches!(step, TransferStep::Refuse) {
+        return Err("the migration is over".into());
+    }
+    Ok(())
 }
 
 /// Whether a step begins with a slot that its migration has brought already.

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use slotcast_base::id::GroupId;
+use slotcast_base::id::{GroupId, TransferId};
 use slotcast_base::version;
 use slotcast_cluster::Cluster;
 use slotcast_shard::Shard;
@@ -95,10 +95,17 @@ fn holdings(shard: &Shard, topology: &Topology) -> Holdings {
     }
 }
 
+/// Whether nobody is left to have the target shard drop what a transfer has staged.
+fn has_lost_source(topology: &Topology, transfer: TransferId) -> bool {
+    let mut over = topology.migrations.over.iter();
+    over.any(|over| over.id == transfer.migration && topology.abandoned.contains_key(&over.from))
+}
+
 /// Gives a shard the slots that the topology names, if its log contradicts that; whether it did.
 pub async fn reconcile(shard: &Shard, topology: &Topology) -> Result<bool, String> {
-    let is_possible =
-        topology.version >= version::SLOT_RECONCILIATION && topology.shards.contains_key(&shard.id);
+    let is_possible = topology.version >= version::SLOT_RECONCILIATION
+        && topology.shards.contains_key(&shard.id)
+        && !topology.is_closed(shard.id);
     let Some(settled) = topology.migrations.settled(shard.id).filter(|_| is_possible) else {
         return Ok(false);
     };
@@ -108,6 +115,7 @@ pub async fn reconcile(shard: &Shard, topology: &Topology) -> Result<bool, Strin
     let keys: usize = foreign.iter().map(|slot| shard.keyspace.slot_len(slot)).sum();
     let agrees = ownership.has_come_to(topology.migrations.taken_by(shard.id))
         && ownership.giving().is_none()
+        && !ownership.taking().is_some_and(|transfer| has_lost_source(topology, transfer))
         && ownership.refused().and(&owned).is_empty()
         && foreign.without(&ownership.in_transit()).is_empty();
     // Asked last: a later transfer may have begun meanwhile.

@@ -51,7 +51,14 @@ impl Peers {
             (*shard, first.databases().map(|keyspace| keyspace.usage().bytes.max(0) as u64).sum())
         });
         let settings = Some(self.settings.make(&self.context, &self.bus));
-        Report { settings, replica_bytes: sizes.collect(), led: self.context.led(), ..Report::default() }
+        let durability = self.context.config.matching(&["durability"]).pop().map(|(_, setting)| setting);
+        Report {
+            settings,
+            durability,
+            replica_bytes: sizes.collect(),
+            led: self.context.led(),
+            ..Report::default()
+        }
     }
 
     /// Those of the others, as far as they come.

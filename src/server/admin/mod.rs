@@ -1,5 +1,6 @@
 //! What operators ask of a node: metrics, health, backups, near caches; and the Sentinel port.
 
+mod abandoning;
 pub mod all_nodes;
 pub(crate) mod backup;
 pub mod caches;

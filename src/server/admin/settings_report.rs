@@ -7,6 +7,7 @@ use slotcast_config::setting::{Choice, EvictionPolicy, Live};
 use slotcast_net::bus::Bus;
 use slotcast_session::context::Context;
 use slotcast_session::users::filing::{digest, digest_of_all, short_hash};
+use slotcast_topology::Shape;
 use slotcast_topology::health::settings::{MAX_USERS, Settings, size};
 use slotcast_topology::memory_settings::{Limit, MemorySettings, exceeds};
 
@@ -71,6 +72,10 @@ impl SettingsReport {
             users_file: self.users_file.lock().clone(),
             secrets,
             remarks,
+            shape: Some(Shape {
+                shards: config.startup.cluster_shards,
+                copies: config.startup.cluster_copies,
+            }),
         }
     }
 

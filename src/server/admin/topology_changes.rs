@@ -128,6 +128,9 @@ fn holds(change: &Change, now: &Topology) -> bool {
             is_shape && without.iter().all(leaves) && !with.iter().any(leaves)
         }
         Change::NameMaster { node, .. } => now.sentinel_master == Some(*node),
+        Change::Abandon { since, founders, .. } => {
+            founders.keys().all(|shard| now.is_abandoned_since(*shard, *since))
+        }
         Change::Promote { region } => now.home == *region,
         _ => true,
     }

@@ -35,6 +35,7 @@ impl Connection {
             Verdict::Merge(change) => self.merge_shards(change).await,
             Verdict::Plan(run) => self.tell_plan(run).await,
             Verdict::TakeOver(region) => self.take_over(region).await,
+            Verdict::Abandon(shards) => self.abandon_shards(shards).await,
             Verdict::Migrate(migration) => self.migrate(migration).await,
             Verdict::Saved => self.tell_saved().await,
             Verdict::Sleep(time) => {

@@ -1,5 +1,6 @@
 //! Ordinary bad luck: limits, wrong clocks, damaged and outdated files, distance, and nodes that never come back.
 
+mod abandoned;
 mod clocks;
 mod descriptors;
 mod distance;

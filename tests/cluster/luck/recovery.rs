@@ -55,9 +55,12 @@ fn only_the_shards_that_have_lost_their_majority_go_on_from_one_copy() {
     lose(&mut cluster, 3);
     lose(&mut cluster, 4);
     // Each shard has its copies on three nodes in a row, so two shards had two of them there.
-    let is_stranded = |health: &String| health.matches("1 of its 3 replicas live").count() == 2;
+    let is_stranded = |health: &String| health.matches("CLUSTER RECOVER FORCE").count() == 2;
     let health = until(|| said(port, "CLUSTER HEALTH"), is_stranded);
-    assert!(health.starts_with("down") && health.contains("CLUSTER RECOVER FORCE"), "{health}");
+    assert!(
+        health.starts_with("down") && health.matches("1 of its 3 replicas live").count() == 2,
+        "{health}"
+    );
     let mut told = String::new();
     while told.matches("goes on from its replica").count() < 2 {
         told += &recover(port);
@@ -74,7 +77,10 @@ fn a_takeover_without_a_majority_is_refused() {
     cluster.kill(2);
     until(|| said(cluster.ports[0], "CLUSTER NODES"), |nodes| nodes.matches("fail").count() == 2);
     let refused = said(cluster.ports[0], "CLUSTER FAILOVER TAKEOVER");
-    assert!(refused.starts_with("-ERR") && refused.contains("CLUSTER RECOVER FORCE"), "{refused}");
+    assert!(refused.starts_with("-ERR") && refused.contains("CLUSTER HEALTH says"), "{refused}");
+    let health = health_says(cluster.ports[0], "CLUSTER RECOVER FORCE");
+    let mut advice = health.lines().filter(|sentence| sentence.contains("FORCE"));
+    assert!(advice.all(|sentence| sentence.contains("this node that is cut off")), "{health}");
 }
 
 #[test]

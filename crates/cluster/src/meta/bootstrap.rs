@@ -81,7 +81,9 @@ pub fn decide(me: &Hello, seeds: &[Seed]) -> Decision {
     match seeds.iter().find(preparing) {
         Some(seed) => Decision::Wait(format!("{} is about to form a cluster", seed.name)),
         None if seeds.first().is_some_and(is_me) => Decision::Form(heard.into_iter().cloned().collect()),
-        None => Decision::Wait("all seeds are present; the first of them forms the cluster".into()),
+        None => Decision::Wait(
+            "all seeds are present; the first of them forms the cluster, if its own cluster-seeds begin with it too".into(),
+        ),
     }
 }
 

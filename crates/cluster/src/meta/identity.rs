@@ -24,6 +24,7 @@ use slotcast_raft::wal::disk::{Disk, SHORTAGE_PAUSE, off_loop};
 use slotcast_raft::wal::log::Wal;
 use slotcast_raft::wal::recovery::set_aside;
 use slotcast_topology::gathering::Gathering;
+use slotcast_topology::health::loss::GONE;
 use slotcast_topology::health::report::{Difference, Position};
 use slotcast_topology::{Node, Ports, Topology};
 use tokio::sync::watch;
@@ -31,6 +32,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::meta::location::Location;
 use crate::meta::machine::{MetaMachine, Publisher};
+use crate::meta::memo::Memo;
 use crate::meta::memory::{Memory, Note};
 use crate::meta::message::{ClusterId, Hello, Phase, Plan, hello};
 use crate::meta::reservations::Reservations;
@@ -96,6 +98,10 @@ pub struct NodeIdentity {
     caller: Mutex<Option<(ClusterId, SocketAddr, Instant)>>,
     /// The copies here that cannot go on, and why.
     pub(crate) stopped: Mutex<BTreeMap<GroupId, String>>,
+    /// Those of them whose files are damaged.
+    pub(crate) damaged: Mutex<BTreeSet<GroupId>>,
+    /// What decides whether this life's files may be served, or removed.
+    pub(super) memo: Mutex<Memo>,
     /// The entries at which some of those have panicked.
     pub(crate) panics: Mutex<BTreeMap<GroupId, Position>>,
     /// Replicas here that have differed from others.
@@ -169,6 +175,8 @@ impl NodeIdentity {
             caller,
             stopped,
             panics,
+            damaged: Mutex::default(),
+            memo: Mutex::default(),
             differences: Mutex::default(),
             bad_disk_for: Mutex::default(),
             bad_disks: Mutex::default(),
@@ -204,9 +212,15 @@ impl NodeIdentity {
     /// Nodes that have not answered, or have had a bad disk, for so long that others are to take over what they have.
     pub fn silent(&self, topology: &Topology) -> BTreeSet<NodeId> {
         let others = topology.nodes.keys().copied().filter(|id| *id != self.site.me);
+        // A node whose shards were abandoned has nothing that is worth waiting for, and would be given replicas to even things out.
+        let is_written_off = |id: NodeId| {
+            !topology.abandoned.is_empty()
+                && topology.shards.values().all(|shard| shard.member_on(id).is_none())
+        };
+        let is_long = |id, silent| silent >= self.site.replace_after || silent >= GONE && is_written_off(id);
         others
             .filter(|id| {
-                self.bus.find(*id).is_err_and(|silent| silent >= self.site.replace_after)
+                self.bus.find(*id).is_err_and(|silent| is_long(*id, silent))
                     || self.bad_disks.lock().contains(id)
             })
             .collect()
@@ -561,7 +575,8 @@ impl NodeIdentity {
         self.end(incarnation, false).await;
     }
 
-    /// The same. Its files are `kept` where nobody has said that others have what they hold.
+    /// The same. Its files are `kept` where nobody has said that others have what they hold, and if they may be all that
+    /// is left of a shard.
     pub async fn end(&self, incarnation: u64, kept: bool) {
         let _turn = self.ending.lock().await;
         if self.life.borrow().incarnation != incarnation {
@@ -570,8 +585,13 @@ impl NodeIdentity {
         if let Some(group) = self.group() {
             group.shutdown().await;
         }
-        self.publisher.send_replace(Arc::default());
+        let topology = self.publisher.send_replace(Arc::default());
+        let kept = match self.hello().phase {
+            Phase::Member(cluster) if !kept => self.has_last_replica(&topology, cluster).await,
+            _ => kept,
+        };
         self.forget(kept).await;
+        *self.memo.lock() = Memo::default();
         self.note_summons().await;
         self.life.send_replace(Life::new(&self.rng));
     }

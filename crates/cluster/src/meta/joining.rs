@@ -36,8 +36,7 @@ const MOST_ASKED: usize = 16;
 /// Passes within a second after a leader died, unless there is no quorum.
 const NO_LEADER: &str = "the cluster there is has no leader now";
 /// For the operator, when it does not pass: the one state that does not heal by itself.
-const NO_QUORUM: &str = "; if most of its nodes have lost their logs, CLUSTER RECOVER FORCE, sent to one that is left, \
-    goes on with what that has";
+const NO_QUORUM: &str = "; CLUSTER HEALTH, sent to one of its nodes, says what to do";
 /// A node forms no cluster before it has listened for so long: one that misses it calls as soon as its bus has connected anew.
 const LISTEN: Duration = Duration::from_millis(600);
 /// Looks at things that no watch tells.

@@ -11,6 +11,7 @@ use slotcast_base::id::{GroupId, MemberId, NodeId};
 use slotcast_net::bus::Bus;
 use slotcast_net::bus::call::{Lane, Peer};
 use slotcast_raft::state::Member;
+use slotcast_topology::abandonment::Abandonments;
 use slotcast_topology::alone::Survivor;
 use slotcast_topology::capacity::Reservation;
 use slotcast_topology::change::Change;
@@ -174,6 +175,8 @@ pub enum Request {
     Stopping,
     /// Evict keys for a replica that you are to get. Since version 7; answered by [`Answer::Hello`].
     Reserve(Reservation),
+    /// Which shards of this cluster were abandoned? Since version 8; answered by [`Answer::Abandoned`].
+    Abandoned(ClusterId),
 }
 
 /// A node's answer.
@@ -200,6 +203,8 @@ pub enum Answer {
     Yields(BTreeMap<GroupId, Survivor>),
     /// These.
     Copies(Copies),
+    /// These shards.
+    Abandoned(Abandonments),
     /// This; none: I have no host name, or am not empty.
     EmptyName(Option<String>),
     /// Ask the leader: this one, as far as I know.

@@ -8,6 +8,7 @@
 //!
 //! Deliberately unknown here: shards' groups, keys, clients.
 
+mod abandoned;
 pub(crate) mod alone;
 pub(crate) mod auto_recovery;
 pub mod bootstrap;
@@ -16,6 +17,7 @@ pub(crate) mod identity;
 pub(crate) mod joining;
 pub mod location;
 mod machine;
+mod memo;
 pub(crate) mod memory;
 pub mod message;
 pub(crate) mod proposer;

@@ -1,7 +1,7 @@
 //! CLUSTER RECOVER FORCE while the metadata group has a leader: each shard that has lost most of its copies goes on from the newest
 //! one that is left ([`revival`](slotcast_topology::revival)). Without that leader the whole cluster goes on (`meta/alone`).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::join_all;
 use slotcast_base::id::{GroupId, NodeId};
@@ -29,7 +29,7 @@ pub async fn revive(identity: &NodeIdentity, region: &str) -> Result<Vec<String>
     for (shard, newest) in topology.stranded(&ask_all(identity, &topology).await?) {
         let Some((id, copy)) = newest else {
             lines.push(format!(
-                "Shard {} has no replica on a node that answers, and stays unserved.",
+                "Shard {} has no replica on a node that answers, and stays unserved. CLUSTER HEALTH says what to do.",
                 shard.0
             ));
             continue;
@@ -83,6 +83,20 @@ impl NodeIdentity {
     /// Whether this node belongs to a cluster and has yet to read what it has of it.
     pub fn is_starting(&self) -> bool {
         self.life().borrow().resumed.is_some() && self.topology().borrow().nodes.is_empty()
+    }
+
+    /// The shards whose replicas here have nothing to go on from. A founder's is about to have, unless it stays without a leader.
+    pub fn empty_replicas(&self, topology: &Topology) -> BTreeSet<GroupId> {
+        let mut empty = self.damaged.lock().clone();
+        for (id, shard) in &topology.shards {
+            let Some(group) = self.member_of(*id) else { continue };
+            let is_founding = shard.founders.contains_key(&group.member()) && group.headless_for() < GONE;
+            if group.lack().last == 0 && !is_founding && shard.member_on(self.site.me) == Some(group.member())
+            {
+                empty.insert(*id);
+            }
+        }
+        empty
     }
 
     /// What this node says of the copies that it is to have.

@@ -116,6 +116,7 @@ impl Desk {
                 Answer::Unavailable("it is not back yet".into())
             }
             Request::Copies => Answer::Copies(self.identity.copies()),
+            Request::Abandoned(cluster) => self.identity.tell_abandoned(cluster),
             Request::Follow(call) => follow(&self.identity, call).await,
             Request::Propose(change) if !change.may_be_asked_by(from) => foreign(from),
             Request::Propose(change) => self.propose(from, &change).await,

@@ -28,6 +28,11 @@ impl Keyspace {
         put_slot(number, self.lock(number).versions(), out);
     }
 
+    /// Appends a slot without keys, which counts its changes from `version`.
+    pub fn write_empty_slot(number: u16, version: u32, out: &mut Vec<u8>) {
+        put_slot(number, (version, version), out);
+    }
+
     /// Whether the records of a slot take more than so many bytes. It looks at no more of them than that.
     pub fn slot_exceeds(&self, number: u16, bytes: usize) -> bool {
         let slot = self.lock(number);

@@ -1,5 +1,6 @@
 //! Coming back: after a restart, after a power loss, and without a majority.
 
+pub(crate) mod abandoned;
 pub mod continuity;
 pub(crate) mod doubt;
 pub(crate) mod era;

@@ -11,13 +11,14 @@ use slotcast_base::id::GroupId;
 
 use crate::format::stored::proposal_in;
 use crate::machine::{InstallError, Machine};
+use crate::recovery::abandoned::segment_of;
 use crate::recovery::era::term_of;
 use crate::runtime::types::Entry;
 use crate::storage::snapshot_file::{SnapshotDir, members};
 use crate::wal::Key;
 use crate::wal::disk::Disk;
 use crate::wal::record::{HEAD, Kind, Record};
-use crate::wal::segment::{HEADER, Header, name, number};
+use crate::wal::segment::{HEADER, Header};
 
 /// A snapshot that is cut off within a value is tried with up to so many chunks less.
 const MAX_DROPPED: usize = 8;
@@ -36,7 +37,8 @@ pub struct Salvaged {
 /// Where an entry's body is.
 struct Place {
     term: u64,
-    segment: u64,
+    /// Which of the log's files.
+    segment: usize,
     at: u64,
     length: usize,
 }
@@ -51,11 +53,12 @@ pub fn salvage(
     snapshots: &Arc<dyn Disk>,
     mut make: impl FnMut(GroupId) -> Box<dyn Machine>,
 ) -> io::Result<(BTreeMap<GroupId, Salvaged>, usize)> {
-    let mut segments: Vec<u64> = wal.list()?.iter().filter_map(|name| number(name)).collect();
+    let mut segments = wal.list()?;
+    segments.retain(|name| segment_of(name).is_some());
     segments.sort_unstable();
     let (mut logs, mut damaged) = (Logs::new(), 0);
-    for segment in segments {
-        damaged += read_segment(&mut logs, segment, &wal.open(&name(segment))?.read()?);
+    for (segment, name) in segments.iter().enumerate() {
+        damaged += read_segment(&mut logs, segment, &wal.open(name)?.read()?);
     }
     let mut keys: Vec<Key> = logs.keys().copied().chain(members(&**snapshots)?).collect();
     keys.sort_unstable();
@@ -73,7 +76,7 @@ pub fn salvage(
                 machine.note_gap(index - next);
             }
             found.missing += index - std::mem::replace(&mut next, index + 1);
-            let body = wal.open(&name(place.segment))?.read_at(place.at, place.length)?;
+            let body = wal.open(&segments[place.segment])?.read_at(place.at, place.length)?;
             let Some(proposal) = proposal_in(&body) else { continue };
             if let Err(why) = machine.apply(index, place.term, &Bytes::copy_from_slice(proposal), None) {
                 found.stopped = Some(why.to_string());
@@ -86,7 +89,7 @@ pub fn salvage(
 }
 
 /// Takes the intact records, and looks for the next one behind each damaged place; how many of those there are.
-fn read_segment(logs: &mut Logs, segment: u64, bytes: &[u8]) -> usize {
+fn read_segment(logs: &mut Logs, segment: usize, bytes: &[u8]) -> usize {
     let first = || Record::peek(bytes.get(HEADER..)?).map(|(mark, ..)| mark);
     let Some(mark) = Header::parse(bytes).map(|header| header.mark()).or_else(first) else { return 1 };
     let (mut at, mut damaged, mut is_within_damage) = (HEADER, 0, false);

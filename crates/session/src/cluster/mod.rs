@@ -5,8 +5,9 @@
 //! too it has another address and another id (`replica-port`). So `masters` turns the view into masters and their
 //! replicas, and SLOTS, SHARDS and NODES (`listing`) only print that. All nodes print the same, apart from `myself`:
 //! tools compare. Nothing here decides about redirects, and nothing but FAILOVER,
-//! `arrangement`, `promotion` and `migrations` changes the topology.
+//! `abandoning`, `arrangement`, `promotion` and `migrations` changes the topology.
 
+mod abandoning;
 mod arrangement;
 mod failover;
 mod forming;
@@ -100,6 +101,8 @@ const SUBCOMMANDS: &[Row] = &[
         .docs("cluster", "7.4.0", "O(N) where N is the total number of Cluster nodes", "Has all shards led in another region from now on; the replicas that vote go there, while clients go on. With FORCE it does without the others, which are gone."),
     Row::new("recover", -2, promotion::recover).flags(FORMS)
         .docs("cluster", "7.4.0", "O(N) where N is the total number of Cluster nodes", "With FORCE: goes on with the replicas that are left after most are lost for good, and returns what may be missing."),
+    Row::new("abandon", -3, abandoning::abandon).flags(FORMS)
+        .docs("cluster", "7.4.0", "O(N) where N is the total number of Cluster nodes", "With FORCE: gives up the keys of shards that have no replica left, and serves their slots again."),
     Row::new("reset", -2, arrangement::reset).flags(ADMIN.or(Flags::NOSCRIPT))
         .docs("cluster", "3.0.0", "O(1)", "Does nothing on a node that serves no slots; others refuse."),
     Row::new("set-config-epoch", 3, forming::set_epoch).flags(FORMS)
@@ -238,7 +241,7 @@ fn failover(
     }
     if shards.iter().any(|shard| lacks_majority(&view, *shard)) {
         return Err(CommandError::text(
-            "ERR Most replicas of a shard do not answer, so nobody can lead it. If they are gone for good, use CLUSTER RECOVER FORCE",
+            "ERR Most replicas of a shard do not answer, so nobody can lead it. CLUSTER HEALTH says what to do",
         ));
     }
     for shard in shards {

@@ -33,7 +33,7 @@ pub fn promote(
     if is_forced {
         return Ok(Verdict::TakeOver(region));
     }
-    check_home(&view, &region)?;
+    check_home(&view)?;
     Ok(Verdict::ChangeTopology(Box::new(Change::Promote { region })))
 }
 
@@ -51,10 +51,9 @@ pub fn recover(
         Some(_) => return Err(CommandError::SYNTAX),
     }
     if view.topology.nodes.contains_key(&view.me) && !view.topology.is_at_home(view.me) {
-        let why = format!(
-            "ERR This node is not at home: CLUSTER PROMOTE {region} FORCE has its region go on alone"
-        );
-        return Err(CommandError(why.into()));
+        return Err(CommandError::text(
+            "ERR This node is not at home: send this to one that is. If none answers, CLUSTER HEALTH says what to do",
+        ));
     }
     Ok(Verdict::TakeOver(region.clone()))
 }
@@ -80,14 +79,11 @@ fn check(view: &View, region: &str, is_forced: bool) -> Result<(), CommandError>
 }
 
 /// Whether it can go in order.
-fn check_home(view: &View, region: &str) -> Result<(), CommandError> {
+fn check_home(view: &View) -> Result<(), CommandError> {
     let error = |why: String| Err(CommandError(format!("ERR {why}").into()));
     let topology = &view.topology;
     if !topology.at_home().any(|id| !view.unreachable.contains(&id)) {
-        return error(format!(
-            "Home does not answer. If it is gone for good, CLUSTER PROMOTE {region} FORCE, sent to a node there, has that region go \
-             on alone"
-        ));
+        return error("Home does not answer this node. CLUSTER HEALTH says what to do".into());
     }
     // They would be at home there as well.
     let mut nowhere = topology.nodes.values().filter(|node| node.region.is_empty());

@@ -72,12 +72,15 @@ fn discard(
 /// Noting the keys' state takes the keyspace, which the dispatcher reaches.
 fn watch(
     session: &mut Session,
-    _: &Context,
+    context: &Context,
     args: Args<'_>,
     _: &mut Reply<'_>,
 ) -> Result<Verdict, CommandError> {
     if session.transaction.is_open() {
         return Err(CommandError::text("ERR WATCH inside MULTI is not allowed"));
+    }
+    if session.transaction.watched().is_empty() {
+        session.watch_epoch = context.view().map_or(0, |view| view.topology.epoch);
     }
     Ok(Verdict::Watch(OwnedArgs::from(args)))
 }

@@ -25,6 +25,7 @@ const OWN: &[&str] = &[
     "client|reads",
     "waitaof",
     "client|stamp",
+    "cluster|abandon",
     "cluster|arrange",
     "cluster|promote",
     "cluster|recover",

@@ -273,6 +273,7 @@ fn verdict_text(verdict: Verdict) -> String {
         Verdict::AwaitMove => "~ wait for slots to move\n".to_owned(),
         Verdict::ChangeTopology(change) => format!("~ change the topology: {change:?}\n"),
         Verdict::Merge(change) => format!("~ if the keys fit, change the topology: {change:?}\n"),
+        Verdict::Abandon(shards) => format!("~ if they are lost, abandon {shards:?}\n"),
         Verdict::TakeOver(region) => format!("~ have region {region} go on alone\n"),
         Verdict::Read(_) => "~ wait for a change\n".into(),
         Verdict::Shutdown => "~ shut down\n".into(),

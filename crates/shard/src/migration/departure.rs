@@ -84,6 +84,20 @@ impl Departure {
         (departure, puller)
     }
 
+    /// All that the new group of an abandoned shard begins with: its `slots` without keys and at this `version`, and the functions and
+    /// loaded scripts of `donor`.
+    pub fn of_empty_slots(id: TransferId, slots: &[u16], version: u32, donor: &Keyspace) -> Self {
+        let (mut departure, _) = Self::new(id);
+        departure.lends_functions = true;
+        departure.may_empty_the_shard(usize::MAX, version::SCRIPT_ORIGINS);
+        for slot in slots {
+            let mut items = Vec::new();
+            Keyspace::write_empty_slot(*slot, version, &mut items);
+            departure.begin_slot(donor, *slot, &items);
+        }
+        departure
+    }
+
     /// The shard has so many `slots`. If all of them are copied it may end, so its scripts and functions go with the last one.
     pub fn may_empty_the_shard(&mut self, slots: usize, version: u16) {
         self.slots_left = Some((slots, version));

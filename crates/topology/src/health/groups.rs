@@ -7,6 +7,7 @@ use slotcast_wire::slot::SLOTS;
 
 use crate::Shard;
 use crate::copies::CopyState;
+use crate::health::loss::holders;
 use crate::health::report::{Known, Report};
 use crate::health::{Case, State};
 
@@ -14,9 +15,6 @@ use crate::health::{Case, State};
 const REDUNDANT: usize = 3;
 /// A copy that votes lacks fewer entries than this, unless something holds it up. From version 6 its node tells of a lag by itself.
 const LAGS: u64 = 10_000;
-
-/// The way back from the loss of a majority.
-const RECOVER: &str = "CLUSTER RECOVER FORCE goes on with what is left, and says what may be missing";
 
 impl Case<'_> {
     pub(super) fn shards(&self) -> Vec<(State, String)> {
@@ -29,6 +27,13 @@ impl Case<'_> {
             let living = wanted - lost.len();
             match self.leader(*id) {
                 None => found.push((State::Down, self.leaderless(*id, shard, &lost))),
+                Some(leader) if topology.is_closed(*id) => {
+                    let what = format!("Shard {} begins anew on {}", id.0, self.name(leader));
+                    found.push((
+                        State::Down,
+                        format!("{what}, and waits for another shard's functions and scripts."),
+                    ));
+                }
                 Some(leader) => {
                     found.extend(self.lagging(*id, leader));
                     if living < wanted {
@@ -59,21 +64,7 @@ impl Case<'_> {
     fn leaderless(&self, id: GroupId, shard: &Shard, lost: &BTreeSet<NodeId>) -> String {
         let ranges = self.view.topology.slots.ranges().into_iter().filter(|range| range.shard == id);
         let slots: Vec<String> = ranges.map(|range| format!("{}-{}", range.first, range.last)).collect();
-        let wanted = shard.voting().count();
-        let living = wanted - lost.len();
         let what = format!("Shard {id} (slots {}) is not served", slots.join(", "), id = id.0);
-        let needed = wanted / 2 + 1;
-        if living < needed {
-            let lost = self.names(lost);
-            let away = self.view.topology.away();
-            let instead = away.keys().next().map(|region| {
-                format!(" If home is gone for good, CLUSTER PROMOTE {region} FORCE, sent to a node there, goes on without it.")
-            });
-            return format!(
-                "{what}: {living} of its {wanted} replicas live, and it takes {needed}. Start {lost} again.{}",
-                instead.unwrap_or_else(|| format!(" If they are gone for good, {RECOVER}."))
-            );
-        }
         let leader = self.reports().find(|(node, report)| self.lives(*node) && report.led.contains_key(&id));
         if let Some((leader, _)) = leader
             && leader != self.view.me
@@ -83,11 +74,24 @@ impl Case<'_> {
                 self.name(leader)
             );
         }
-        format!(
-            "{what}: it has no leader. An election takes less than a second; if this stays so, the logs of {} say what \
-             they wait for. If most of its replicas are lost for good, {RECOVER}.",
-            self.names(&shard.voting().collect::<Vec<_>>())
-        )
+        let wanted = shard.voting().count();
+        let needed = wanted / 2 + 1;
+        let living = (wanted - lost.len()).min(self.voters_left(id, shard));
+        if living >= needed {
+            return format!(
+                "{what}: it has no leader. An election takes less than a second; if this stays so, the logs of {} say what \
+                 they wait for.",
+                self.names(&shard.voting().collect::<Vec<_>>())
+            );
+        }
+        let mut sentences =
+            vec![format!("{what}: {living} of its {wanted} replicas live, and it takes {needed}.")];
+        let silent = BTreeSet::from_iter(holders(shard).filter(|node| self.is_silent(*node)));
+        if !silent.is_empty() {
+            sentences.push(format!("Start {} again.", self.names(&silent)));
+        }
+        sentences.extend(self.last_resort(id, shard));
+        sentences.join(" ")
     }
 
     /// Copies that the leader is still bringing up, or that cannot follow it.
@@ -146,8 +150,8 @@ impl Case<'_> {
                 self.name(leader)
             ),
             None => format!(
-                "No leader of the metadata group is heard on {names}: no node can join or be replaced without one. If most \
-                 nodes are gone for good, {RECOVER}."
+                "No leader of the metadata group is heard on {names}: no node can join or be replaced without one.{}",
+                self.last_resort_of_metadata().map(|advice| format!(" {advice}")).unwrap_or_default()
             ),
         })
     }
@@ -263,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn a_forced_recovery_is_not_suggested_while_the_metadata_group_has_a_leader_with_a_majority() {
+    fn a_forced_recovery_is_not_suggested_while_the_metadata_groups_nodes_answer() {
         let with_majority = |is_governed| {
             let voters = [(GroupId::META, [1, 2, 3].into())].into();
             let standing = Some(Standing { is_governed, voters, ..Standing::default() });
@@ -277,7 +281,9 @@ mod tests {
         };
         let unheard = "h:7001 leads the metadata group, but is not heard on h:7003.";
         assert_says(&with_majority(true), State::Degraded, &[unheard]);
-        assert_says(&with_majority(false), State::Degraded, &["CLUSTER RECOVER FORCE"]);
+        let ungoverned = with_majority(false);
+        assert_says(&ungoverned, State::Degraded, &["No leader of the metadata group"]);
+        assert!(!ungoverned.sentences[0].contains("FORCE"), "{ungoverned:?}");
     }
 
     #[test]

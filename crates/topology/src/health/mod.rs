@@ -4,6 +4,7 @@
 mod groups;
 pub mod impact;
 pub mod import;
+pub mod loss;
 mod nodes;
 pub mod placement;
 pub mod report;
@@ -105,8 +106,7 @@ pub fn examine(view: &View, nodes: &BTreeMap<NodeId, Known>) -> Health {
     found.extend(weaknesses.into_iter().flatten().map(|sentence| (State::Degraded, sentence)));
     let moves = case.leaving().into_iter().chain(case.migrating()).chain(case.versions());
     let moves = moves.chain(case.remarks());
-    let reported = case.reports().filter_map(|(id, report)| Some((case.name(id), report.settings.as_ref()?)));
-    let moves = moves.chain(case.durabilities()).chain(settings::drift(&Vec::from_iter(reported)));
+    let moves = moves.chain(case.settings());
     found.extend(moves.map(|sentence| (State::Good, sentence)));
     let mut impacts = case.reported_impacts();
     if found.iter().any(|(state, _)| *state == State::Down) {

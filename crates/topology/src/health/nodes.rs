@@ -6,7 +6,9 @@ use std::time::Duration;
 use slotcast_base::id::{GroupId, NodeId};
 use slotcast_base::version::{self, FIRST};
 
-use crate::health::report::{Known, Report, Standing};
+use crate::health::loss::GONE;
+use crate::health::report::{Known, Report};
+use crate::health::settings::{drift, durabilities};
 use crate::health::{Case, State, is_nearly_full};
 
 /// Clocks further apart than this are told of.
@@ -16,10 +18,15 @@ impl Case<'_> {
     pub(super) fn node(&self, id: NodeId, known: &Known) -> Vec<(State, String)> {
         let name = self.name(id);
         let sentences = match known {
+            Known::Silent(time) if *time >= GONE && !self.is_gone(id) => vec![format!(
+                "{name} has not answered for {}, but {} reaches it. Look at the network.",
+                seconds(*time),
+                self.names(&self.witness_of(id))
+            )],
             Known::Silent(time) => {
                 let replace = "; if it is gone for good, start an empty node anywhere with the same configuration, and it takes \
                                this one's place";
-                let replace = if self.has_majority() { replace } else { "" };
+                let replace = if self.has_majority() && self.is_gone(id) { replace } else { "" };
                 vec![format!("{name} has not answered for {}. Start it again{replace}.", seconds(*time))]
             }
             _ if self.view.unreachable.contains(&id) => {
@@ -124,13 +131,9 @@ impl Case<'_> {
     }
 
     /// Without a majority nobody is let in.
-    fn has_majority(&self) -> bool {
-        self.silent() * 2 < self.nodes.len() || self.standing().is_some_and(|standing| standing.is_governed)
-    }
-
-    /// That of the node which is asked.
-    fn standing(&self) -> Option<&Standing> {
-        self.reports().find(|(id, _)| *id == self.view.me)?.1.standing.as_ref()
+    pub(super) fn has_majority(&self) -> bool {
+        self.silent() * 2 < self.nodes.len()
+            || self.standing_of(self.view.me).is_some_and(|standing| standing.is_governed)
     }
 
     /// Nodes that somebody wants to leave.
@@ -147,16 +150,19 @@ impl Case<'_> {
         leaving.map(sentence).collect()
     }
 
-    /// A follower acknowledges by its own setting.
-    pub(super) fn durabilities(&self) -> Option<String> {
-        let mut by_setting: BTreeMap<&str, Vec<NodeId>> = BTreeMap::new();
-        for (id, report) in self.reports().filter(|(id, _)| self.view.topology.is_at_home(*id)) {
-            report.durability.iter().for_each(|setting| by_setting.entry(setting).or_default().push(id));
-        }
-        let all: Vec<String> =
-            by_setting.iter().map(|(setting, nodes)| format!("{} ({setting})", self.names(nodes))).collect();
-        (all.len() > 1)
-            .then(|| format!("Nodes differ in durability: {}. Only the weakest holds.", all.join("; ")))
+    /// In which settings nodes differ from each other, or from what their cluster was formed with.
+    pub(super) fn settings(&self) -> Vec<String> {
+        let topology = &self.view.topology;
+        let at_home = self.reports().filter(|(id, _)| topology.is_at_home(*id));
+        let at_home =
+            Vec::from_iter(at_home.map(|(id, report)| (self.name(id), report.durability.as_deref())));
+        let all = self.reports().filter_map(|(id, report)| Some((self.name(id), report.settings.as_ref()?)));
+        let all = Vec::from_iter(all);
+        let shapes = all.iter().filter_map(|(name, settings)| Some((name.clone(), settings.shape?)));
+        let mut found = topology.ignored_directives(&Vec::from_iter(shapes));
+        found.extend(durabilities(&at_home));
+        found.extend(drift(&all));
+        found
     }
 
     /// Not wrong: a rolling upgrade looks like this.

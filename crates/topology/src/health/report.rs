@@ -68,6 +68,12 @@ pub struct Standing {
     pub positions: BTreeMap<GroupId, Position>,
     /// The voters of the groups that it leads, the metadata group too; none while a change of them is not committed.
     pub voters: BTreeMap<GroupId, BTreeSet<MemberId>>,
+    /// Since version 8: its replicas from which a shard cannot go on, because they never had an entry or their files are damaged.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub empty: BTreeSet<GroupId>,
+    /// Since version 8: it has no files of any cluster, and waits to be let in.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub belongs_nowhere: bool,
 }
 
 /// Where a replica stands in its shard's log.

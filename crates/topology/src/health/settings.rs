@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use crate::Shape;
 use crate::memory_settings::{MemorySettings, exceeds};
 
 /// Users that a report lists. All others share one digest.
@@ -33,13 +34,16 @@ pub struct Settings {
     pub secrets: [u64; 2],
     /// What only it can tell, in sentences.
     pub remarks: Vec<String>,
+    /// Since version 8: its `cluster-shards` and `cluster-copies`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub shape: Option<Shape>,
 }
 
 /// Each node's name and report.
 type Nodes<'a> = [(String, &'a Settings)];
 
-/// What there is to say of these nodes.
-pub fn drift(nodes: &Nodes<'_>) -> Vec<String> {
+/// The directives that should be equal on these nodes, and are not.
+pub fn differences(nodes: &Nodes<'_>) -> Vec<String> {
     let mut found = Vec::new();
     let limits = nodes.iter().map(|(_, settings)| settings.memory.running.bytes);
     if limits.clone().max().zip(limits.min()).is_some_and(|(most, least)| exceeds(most, least)) {
@@ -52,6 +56,26 @@ pub fn drift(nodes: &Nodes<'_>) -> Vec<String> {
     for name in names(nodes, |settings| &settings.hidden) {
         found.extend(unshown(nodes, name, |settings| settings.hidden.get(name)));
     }
+    found
+}
+
+/// The same for `durability`, among the nodes of the primary region. A follower acknowledges by its own setting.
+pub fn durabilities(nodes: &[(String, Option<&str>)]) -> Option<String> {
+    let mut by_setting: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    for (name, setting) in nodes {
+        if let Some(setting) = setting {
+            by_setting.entry(setting).or_default().push(name);
+        }
+    }
+    let all =
+        Vec::from_iter(by_setting.iter().map(|(setting, names)| format!("{} ({setting})", names.join(", "))));
+    (all.len() > 1)
+        .then(|| format!("Nodes differ in durability: {}. Only the weakest holds.", all.join("; ")))
+}
+
+/// What there is to say of these nodes.
+pub fn drift(nodes: &Nodes<'_>) -> Vec<String> {
+    let mut found = differences(nodes);
     found.extend(unshown(nodes, "cluster-secret", |settings| Some(settings.secrets[0])));
     found.extend(users(nodes));
     let mut remarks: BTreeMap<&str, Vec<&str>> = BTreeMap::new();

@@ -2,8 +2,10 @@
 
 use slotcast_keyspace::absence::Absence;
 use slotcast_keyspace::locked::Needs;
+use slotcast_keyspace::memory::slot::KeyVersion;
 use slotcast_session::Session;
 use slotcast_session::state::transaction::{Queued, Watched};
+use slotcast_topology::Topology;
 use slotcast_wire::args::Args;
 use slotcast_wire::slot::slot_of;
 
@@ -79,5 +81,22 @@ pub fn renew_absent<'a>(
             *stamp = absence.version_now(&locked, key).unwrap_or(*stamp);
         }
     }
+    if let Some(view) = &turn.view {
+        mark_abandoned(&view.topology, session.watch_epoch, queued);
+    }
     Ok(())
+}
+
+/// The keys of a shard that was abandoned after `epoch` count as changed: its new group knows nothing of their versions.
+fn mark_abandoned(topology: &Topology, epoch: u64, queued: &mut Queued) {
+    if topology.abandoned.is_empty() {
+        return;
+    }
+    for watched in &mut queued.watched {
+        let shard = topology.slots.owner(slot_of(&watched.key));
+        if shard.is_some_and(|shard| topology.is_abandoned_since(shard, epoch)) {
+            // No key ever has this version.
+            watched.stamp = KeyVersion::Present(0);
+        }
+    }
 }

@@ -81,7 +81,9 @@ pub fn replace(node: &Node, nodes: &[Node], launcher: &Launcher, is_dry: bool) -
     };
     if !wait_until(STOP_TIMEOUT, || running(nodes).into_iter().any(serves_without_it)) {
         return Err(format!(
-            "the others do not serve all slots without node {number}; `{} restart {number}` takes it back",
+            "the others do not serve all slots without node {number}; `{} restart {number}` takes it back. If it has a \
+             shard's only replica, `{} status` says how to give that shard up first",
+            command_name(),
             command_name()
         ));
     }

@@ -1,0 +1,244 @@
+//! Whether nodes and shards are gone as far as the cluster can tell. All advice that may lose data rests on this, and so does
+//! `CLUSTER ABANDON`. Whether a node that is gone stays so, only the operator knows.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use slotcast_base::id::{GroupId, NodeId};
+use slotcast_base::version;
+
+use crate::Shard;
+use crate::health::Case;
+use crate::health::report::{Known, Standing};
+use crate::view::View;
+
+/// A node that has been silent for so long is in no failover, and one that runs has had the time to reach it.
+pub const GONE: Duration = Duration::from_secs(3);
+
+/// The way back from the loss of a majority.
+const RECOVER: &str = "CLUSTER RECOVER FORCE goes on with what is left, and says what may be missing";
+
+/// Whether a shard certainly has no replica left; `Err`: what speaks against that.
+pub fn check_lost(view: &View, nodes: &BTreeMap<NodeId, Known>, shard: GroupId) -> Result<(), String> {
+    Case { view, nodes }.check_lost(shard)
+}
+
+/// The nodes with a replica, also one that is to go: until its group has let it go, it may be the only one with the keys.
+pub(super) fn holders(shard: &Shard) -> impl Iterator<Item = NodeId> {
+    shard.copies.keys().chain(shard.leaving.keys()).copied()
+}
+
+impl Case<'_> {
+    pub(super) fn standing_of(&self, id: NodeId) -> Option<&Standing> {
+        match self.nodes.get(&id)? {
+            Known::Says(report, _) => report.standing.as_ref(),
+            Known::Reticent | Known::Silent(_) => None,
+        }
+    }
+
+    pub(super) fn is_silent(&self, id: NodeId) -> bool {
+        matches!(self.nodes.get(&id), Some(Known::Silent(_)))
+    }
+
+    /// Another node that reaches one which is silent here.
+    pub(super) fn witness_of(&self, id: NodeId) -> Option<NodeId> {
+        // Releases that report no settings do not tell whom they reach either.
+        let mut others = self.reports().filter(|(other, report)| {
+            *other != self.view.me && self.lives(*other) && report.settings.is_some()
+        });
+        others.find(|(_, report)| !report.unreached.contains(&id)).map(|(other, _)| other)
+    }
+
+    /// Whether nobody has heard of a node for some time, or it says itself that it has lost all its files.
+    pub(super) fn is_gone(&self, id: NodeId) -> bool {
+        match self.nodes.get(&id) {
+            Some(Known::Silent(time)) => *time >= GONE && self.witness_of(id).is_none(),
+            _ => self.standing_of(id).is_some_and(|standing| standing.belongs_nowhere),
+        }
+    }
+
+    fn has_lost(&self, id: NodeId, shard: GroupId) -> bool {
+        self.is_gone(id) || self.standing_of(id).is_some_and(|standing| standing.empty.contains(&shard))
+    }
+
+    /// How many of a shard's voters have its log, or may have it.
+    pub(super) fn voters_left(&self, id: GroupId, shard: &Shard) -> usize {
+        shard.voting().chain(shard.leaving.keys().copied()).filter(|node| !self.has_lost(*node, id)).count()
+    }
+
+    fn check_lost(&self, id: GroupId) -> Result<(), String> {
+        let shard = self.view.topology.shards.get(&id).ok_or("there is no such shard")?;
+        if let Some((leader, _)) = self.reports().find(|(_, report)| report.led.contains_key(&id)) {
+            return Err(format!("{} leads it", self.name(leader)));
+        }
+        if let Some(holder) = holders(shard).find(|node| !self.has_lost(*node, id)) {
+            let name = self.name(holder);
+            return Err(match self.witness_of(holder) {
+                _ if !self.is_silent(holder) => format!("{name} answers, and has a replica of it"),
+                Some(witness) => {
+                    format!("{name} has a replica of it, and {} reaches that node", self.name(witness))
+                }
+                None => format!(
+                    "{name} has a replica of it, and has been silent for less than {} s",
+                    GONE.as_secs()
+                ),
+            });
+        }
+        if !self.standing_of(self.view.me).is_some_and(|standing| standing.is_governed) {
+            return Err(
+                "this node hears no leader of the metadata group, so it may be the one that is cut off"
+                    .into(),
+            );
+        }
+        match self.nodes.keys().find(|node| self.nodes[node] == Known::Reticent) {
+            Some(node) => Err(format!("{} does not say which nodes it reaches", self.name(*node))),
+            None => Ok(()),
+        }
+    }
+
+    /// What an operator can do about a shard that will not elect a leader; `None`: nothing that loses data is called for.
+    pub(super) fn last_resort(&self, id: GroupId, shard: &Shard) -> Option<String> {
+        let topology = &self.view.topology;
+        if self.voters_left(id, shard) > shard.voting().count() / 2 {
+            return None;
+        }
+        if let Some(region) = topology.away().keys().next()
+            && topology.at_home().all(|node| self.is_gone(node))
+        {
+            return Some(format!(
+                "If home is gone for good, CLUSTER PROMOTE {region} FORCE, sent to a node there, goes on without it.{}",
+                self.caveat()
+            ));
+        }
+        let remedy = if self.has_lost_metadata() || holders(shard).any(|node| self.has_some_of(node, id)) {
+            RECOVER.to_owned()
+        } else if self.check_lost(id).is_ok() && topology.version >= version::ABANDONED_SHARDS {
+            format!("CLUSTER ABANDON {} FORCE gives up the shard's keys, and serves its slots again", id.0)
+        } else {
+            return None;
+        };
+        let condition = match holders(shard).filter(|node| self.is_silent(*node)).count() {
+            0 => "Unless you can restore the missing files",
+            1 => "If it is gone for good",
+            _ => "If they are gone for good",
+        };
+        Some(format!("{condition}, {remedy}.{}", self.caveat()))
+    }
+
+    fn has_some_of(&self, id: NodeId, shard: GroupId) -> bool {
+        !self.is_silent(id) && !self.has_lost(id, shard)
+    }
+
+    /// The same for a metadata group without a leader.
+    pub(super) fn last_resort_of_metadata(&self) -> Option<String> {
+        let is_at_home = self.view.topology.is_at_home(self.view.me);
+        (self.has_lost_metadata() && is_at_home)
+            .then(|| format!("If most nodes are gone for good, {RECOVER}.{}", self.caveat()))
+    }
+
+    /// Only a leader knows the metadata group's voters. But a node's vote goes to another only when it is gone, so if half of the
+    /// present voters are gone, so are half of those that would vote if all were well.
+    fn has_lost_metadata(&self) -> bool {
+        let topology = &self.view.topology;
+        let voters = topology.meta_voters(&BTreeSet::new());
+        let left =
+            topology.meta.keys().filter(|id| voters.contains(&topology.meta[id]) && !self.is_gone(**id));
+        let is_governed = |id: &NodeId| self.standing_of(*id).is_some_and(|standing| standing.is_governed);
+        left.count() <= voters.len() / 2 && !self.nodes.keys().any(is_governed)
+    }
+
+    fn caveat(&self) -> &'static str {
+        if self.has_majority() {
+            ""
+        } else {
+            " But first make sure that it is not this node that is cut off."
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::health::examine;
+    use crate::health::report::Report;
+    use crate::health::tests::{id, leading, view};
+
+    const LOST: GroupId = GroupId(3);
+
+    /// A node that leads these shards, and does not reach these nodes.
+    fn says(shards: &[u32], unreached: &[u8], standing: Standing) -> Known {
+        let unreached = unreached.iter().copied().map(id).collect();
+        let report = Report { unreached, standing: Some(standing), ..leading(shards) };
+        Known::Says(Report { settings: Some(Default::default()), ..report }, 0)
+    }
+
+    fn governed() -> Standing {
+        Standing { is_governed: true, ..Standing::default() }
+    }
+
+    /// Three nodes with one replica each, of which the third has gone.
+    fn one_lost() -> (View, BTreeMap<NodeId, Known>) {
+        let mut view = view(&[3], 1);
+        Arc::make_mut(&mut view.topology).version = version::ABANDONED_SHARDS;
+        let nodes = [says(&[1], &[3], governed()), says(&[2], &[3], governed()), Known::Silent(GONE)];
+        (view, (1..).map(id).zip(nodes).collect())
+    }
+
+    fn advice(view: &View, nodes: &BTreeMap<NodeId, Known>) -> Vec<String> {
+        let mut sentences = examine(view, nodes).sentences;
+        sentences.retain(|sentence| sentence.contains("FORCE"));
+        sentences
+    }
+
+    #[test]
+    fn a_shard_is_given_up_only_when_all_agree_that_its_replicas_are_gone() {
+        let (view, nodes) = one_lost();
+        assert_eq!(check_lost(&view, &nodes, LOST), Ok(()));
+        let advised = advice(&view, &nodes);
+        assert!(advised[0].contains("Start h:7003 again. If it is gone for good, CLUSTER ABANDON 3 FORCE"));
+        assert_eq!(advised.len(), 1);
+        for (n, known, why) in [
+            (3, Known::Silent(GONE / 2), "silent for less than 3 s"),
+            (3, Known::Reticent, "h:7003 answers"),
+            (3, says(&[], &[], governed()), "h:7003 answers"),
+            (3, says(&[3], &[], governed()), "h:7003 leads it"),
+            (2, says(&[2], &[], governed()), "h:7002 reaches that node"),
+            (2, Known::Reticent, "h:7002 does not say"),
+            (1, says(&[1], &[3], Standing::default()), "it may be the one that is cut off"),
+        ] {
+            let mut nodes = nodes.clone();
+            nodes.insert(id(n), known);
+            let refusal = check_lost(&view, &nodes, LOST).unwrap_err();
+            assert!(refusal.contains(why), "{refusal}");
+            assert_eq!(advice(&view, &nodes), [""; 0], "{why}");
+        }
+    }
+
+    #[test]
+    fn an_empty_replica_on_a_node_that_answers_is_none() {
+        let (mut view, mut nodes) = one_lost();
+        view.unreachable.clear();
+        nodes.insert(id(3), says(&[], &[], Standing { empty: [LOST].into(), ..governed() }));
+        assert!(advice(&view, &nodes)[0].contains("CLUSTER ABANDON 3 FORCE"));
+    }
+
+    #[test]
+    fn a_forced_recovery_is_advised_only_about_nodes_that_are_gone_and_with_a_warning_in_a_minority() {
+        let view = view(&[2, 3], 3);
+        let with = |others: Known| {
+            let nodes = [says(&[], &[2, 3], Standing::default()), others.clone(), others];
+            advice(&view, &(1..).map(id).zip(nodes).collect())
+        };
+        assert_eq!(with(Known::Silent(GONE / 2)), [""; 0]);
+        assert_eq!(with(says(&[], &[], Standing::default())), [""; 0]);
+        let wiped = says(&[], &[], Standing { belongs_nowhere: true, ..Standing::default() });
+        for advised in [with(Known::Silent(GONE)), with(wiped)] {
+            assert_eq!(advised.len(), 4, "three shards and the metadata group: {advised:#?}");
+            assert!(
+                advised.iter().all(|sentence| sentence.contains("RECOVER") && sentence.contains("cut off"))
+            );
+        }
+    }
+}
