@@ -96,8 +96,8 @@ struct Flags {
     #[arg(long, value_name = "FAULTS", num_args = 0.., value_delimiter = ',')]
     #[arg(conflicts_with_all = ["faults", "full", "durability", "nodes", "shards", "clients", "caches"])]
     near: Option<Vec<near::faults::Kind>>,
-    /// The matrix of ways in, workloads, states and events instead: the gate's cells, `pairs` for every pair of values, or
-    /// cells by name, such as follower-kill-huge-queues.
+    /// The matrix of ways in, workloads, states and events instead: the gate's cells, `pairs` for every pair of values,
+    /// `six` for six nodes under partial partitions, or cells by name, such as follower-kill-huge-queues.
     #[arg(long, value_name = "CELLS", num_args = 0.., value_delimiter = ',')]
     #[arg(conflicts_with_all = ["near", "minutes", "faults", "full", "durability", "nodes", "shards", "clients", "caches"])]
     matrix: Option<Vec<String>>,

@@ -15,7 +15,10 @@ LANGUAGES = {
     "node-redis": "node",
     "valkey-glide": "node",
 }
-CACHING = ("jedis", "redisson", "rueidis")
+# Clients that only the scenarios with six nodes have. They are no rows of the manual's table.
+FURTHER_LANGUAGES = {"redis-py-cache": "python"}
+ALL_LANGUAGES = LANGUAGES | FURTHER_LANGUAGES
+CACHING = ("jedis", "redisson", "rueidis", "redis-py-cache")
 # Even with the manual's settings, these stay with a frozen node, on Redis too.
 WAIT_FOR_THAW = {("spring", "sentinel"), ("lettuce", "sentinel"), ("valkey-glide", "cluster")}
 PORTS = ("cluster", "standalone", "sentinel")
@@ -23,6 +26,9 @@ SETTINGS = ("default", "manual")
 SERVERS = ("slotcast", "redis")
 SHARDS = (1, 3)
 EVENTS = ("kill", "freeze", "restart")
+# Twice as many nodes as replicas, with a shard for each: every node lacks half of the shards.
+MANY_NODES = 6
+PARTITIONS = ("oneway", "split")
 
 
 @dataclass(frozen=True)
@@ -51,6 +57,10 @@ class Scenario:
     event: str
     is_secure: bool = False  # TLS and a password
 
+    @property
+    def nodes(self):
+        return range(1, max(self.shards, 3) + 1)
+
     def __str__(self):
         return f"{self.server}-{self.shards}-{self.event}" + ("-tls" if self.is_secure else "")
 
@@ -67,6 +77,14 @@ def whole_table():
     plan = {Scenario(server, shards, event): CELLS for server in SERVERS for shards in SHARDS for event in EVENTS}
     plan[Scenario("slotcast", 3, "kill", is_secure=True)] = [cell for cell in CELLS if cell.is_manual]
     return plan
+
+
+def many_nodes():
+    """The clients with caches of their own, at every port."""
+    taken = [Cell(client, port, "manual") for client in CACHING for port in PORTS]
+    # Under Sentinel, redis-py 8.2 takes a caching connection for one to another port than the master's, and closes it after each call.
+    taken.remove(Cell("redis-py-cache", "sentinel", "manual"))
+    return {Scenario("slotcast", MANY_NODES, event): taken for event in ("kill", *PARTITIONS)}
 
 
 def gate():

@@ -1,4 +1,4 @@
-"""What slotcast and Redis have in common here: three nodes, each a group of processes that fail together, and a load balancer."""
+"""What slotcast and Redis have in common here: nodes, each a group of processes that fail together, and a load balancer."""
 
 import os
 import shutil
@@ -10,7 +10,6 @@ from loopback import new_port
 from resp import Connection, ask
 from waiting import wait_until
 
-NODES = (1, 2, 3)
 # The node that is killed or frozen. It leads the first shard, the Sentinels name it, and the load balancer prefers it.
 VICTIM = 1
 PATIENCE_S = 120
@@ -47,18 +46,18 @@ class Deployment:
         self.password = "table-password" if scenario.is_secure else ""
         self.balancer_port = new_port()
         # Each node's processes, by name.
-        self.processes = {node: {} for node in (*NODES, "balancer")}
+        self.processes = {node: {} for node in (*scenario.nodes, "balancer")}
         self.cluster = []
 
     def client_port(self, name, node):
         return self.port(f"tls-{name}" if self.scenario.is_secure else name, node)
 
     def client_ports(self, name):
-        return [self.balancer_port] if name == "standalone" else [self.client_port(name, node) for node in NODES]
+        return [self.balancer_port] if name == "standalone" else [self.client_port(name, node) for node in self.scenario.nodes]
 
     def named_master(self, sentinel):
         address = ask(self.port("sentinel", sentinel), "SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster")
-        return address and {self.port("standalone", node): node for node in NODES}[int(address[1])]
+        return address and {self.port("standalone", node): node for node in self.scenario.nodes}[int(address[1])]
 
     def launch(self, node, name, program, flags, **options):
         log = self.folder / f"{name}-{node}.log"
@@ -89,9 +88,10 @@ class Deployment:
 
     def start_balancer(self, checked):
         """`checked` names the port of the health checks."""
-        ready = [f"server n{node} 127.0.0.1:{self.client_port('standalone', node)} check port {self.port(checked, node)}" for node in NODES]
+        ready = [f"server n{node} 127.0.0.1:{self.client_port('standalone', node)} check port {self.port(checked, node)}"
+                 for node in self.scenario.nodes]
         servers = [f"{server} weight 0 on-marked-down shutdown-sessions" for server in ready]
-        servers += [f"use-server n{node} if {{ srv_is_up(ready/n{node}) }}" for node in NODES]
+        servers += [f"use-server n{node} if {{ srv_is_up(ready/n{node}) }}" for node in self.scenario.nodes]
         lists = {"ready": self.READY, "alive": self.ALIVE, "ready_servers": ready, "servers": servers}
         file = self.folder / "haproxy.cfg"
         file.write_text(BALANCER.format(port=self.balancer_port, **{name: "\n  ".join(lines) for name, lines in lists.items()}))

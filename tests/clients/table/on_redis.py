@@ -4,11 +4,12 @@ and one of the three servers that the Sentinels watch."""
 from functools import partial
 
 from clusters import is_up, join_redis
-from deployment import NODES, PATIENCE_S, VICTIM, Deployment
+from deployment import PATIENCE_S, VICTIM, Deployment
 from programs import binary
 from resp import fields
 from waiting import wait_until
 
+NODES = (1, 2, 3)
 # With the defaults, 15 s in a cluster and 30 s under Sentinel, Redis would lose every comparison by its timeouts alone.
 FAILURE_MS = 1500
 # The names of each shard's members. Shard n begins with its master on node n.

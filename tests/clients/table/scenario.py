@@ -11,8 +11,8 @@ from collections import defaultdict
 from contextlib import AsyncExitStack
 from pathlib import Path
 
-from cells import CACHING, LANGUAGES, WAIT_FOR_THAW
-from deployment import NODES, VICTIM
+from cells import ALL_LANGUAGES, CACHING, PARTITIONS, WAIT_FOR_THAW
+from deployment import VICTIM
 from judge import CACHE_BOUND_S, WRITES, Operation, verdict
 from on_redis import OnRedis
 from on_slotcast import OnSlotcast
@@ -104,8 +104,16 @@ class Play:
             raise RuntimeError("the freeze held up no write, so the thaw could replay none")
         await asyncio.to_thread(self.deployment.wait_healthy)
 
+    async def partition(self):
+        await asyncio.to_thread(self.deployment.partition)
+        await asyncio.sleep(self.outage)
+        await self.require_rounds(self.must_fail_over, "during the partition")
+        self.note("heal")
+        self.deployment.heal()
+        await asyncio.to_thread(self.deployment.wait_healthy)
+
     async def restart_all(self):
-        for node in NODES:
+        for node in self.scenario.nodes:
             self.note(f"restart of node {node}")
             await asyncio.to_thread(self.deployment.restart, node)
 
@@ -117,7 +125,8 @@ class Play:
         await asyncio.to_thread(self.deployment.wait_healthy)
         began = time.monotonic()
         self.note(f"{self.scenario.event}; the Sentinels name node {self.deployment.named_master(VICTIM)}")
-        await (self.restart_all() if self.scenario.event == "restart" else self.take_out_victim())
+        events = {"restart": self.restart_all} | dict.fromkeys(PARTITIONS, self.partition)
+        await events.get(self.scenario.event, self.take_out_victim)()
         self.note("healthy")
         caches = self.wait_for_rounds(lambda _, loop: loop == "cache", CACHE_BOUND_S)
         await asyncio.gather(caches, self.require_rounds(self.must_work_when_healthy, "after the event"))
@@ -144,7 +153,7 @@ class Play:
         async with AsyncExitStack() as stack:
             self.note("start")
             openings = []
-            for name, language in {cell.worker: LANGUAGES[cell.client] for cell in cells}.items():
+            for name, language in {cell.worker: ALL_LANGUAGES[cell.client] for cell in cells}.items():
                 worker = await stack.enter_async_context(Worker(language, folder / f"{name}.log", environment))
                 openings.append(self.open(worker, [cell for cell in cells if cell.worker == name]))
             await asyncio.gather(*openings)

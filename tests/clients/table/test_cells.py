@@ -14,9 +14,9 @@ SHOWN_FAULTS = 3
 
 
 def chosen(options):
-    plan = cells.whole_table() if options.long else cells.gate()
+    plan = cells.whole_table() | cells.many_nodes() if options.long else cells.gate()
     for scenario, planned in plan.items():
-        if options.results and scenario.is_secure:
+        if options.results and (scenario.is_secure or scenario.shards == cells.MANY_NODES):
             continue
         taken = [cell for cell in planned if cell.client in options.client and cell.port in options.port and cell.settings in options.settings]
         if taken and scenario.server in options.server and scenario.shards in options.shards and scenario.event in options.event:

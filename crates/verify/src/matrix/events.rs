@@ -33,7 +33,7 @@ pub struct Director<'a> {
 /// Why this machine cannot make an event.
 pub async fn obstacle(event: Event, network: Option<&Network>) -> Option<&'static str> {
     match event {
-        Event::Cutoff if network.is_none() => Some("the nodes have no network of their own"),
+        _ if event.is_partition() && network.is_none() => Some("the nodes have no network of their own"),
         Event::Disk => {
             let mut probe = Command::new("sh");
             probe.args(["-c", "sleep 1 & strace -qq -o /dev/null -p $!"]).stderr(Stdio::null());
@@ -101,7 +101,8 @@ impl Director<'_> {
                 self.start(victim)
             }
             Event::Zone => self.lose_zone(victim / NODES_PER_ZONE).await,
-            Event::Cutoff => self.cut_off(victim).await,
+            Event::Cutoff | Event::Oneway => self.cut_off(victim, event == Event::Cutoff).await,
+            Event::Split => self.split(victim).await,
             Event::Disk => self.fail_disk(victim).await,
             Event::Slowdisk | Event::Hungdisk | Event::Nospace => self.spoil_disk(event, victim).await,
             Event::Add => {
@@ -152,14 +153,32 @@ impl Director<'_> {
         self.fleet.start(victim)
     }
 
-    async fn cut_off(&self, victim: usize) -> Result<(), String> {
+    async fn cut_off(&self, victim: usize, both_ways: bool) -> Result<(), String> {
         let network = self.network.ok_or("there is no network to cut")?;
         self.fleet.scene.avoided.borrow_mut().insert(victim);
         for other in self.fleet.members().into_iter().filter(|other| *other != victim) {
             network.cut(Sender::Node(other), victim).await?;
-            network.cut(Sender::Node(victim), other).await?;
+            if both_ways {
+                network.cut(Sender::Node(victim), other).await?;
+            }
         }
         self.others_serve().await;
+        network.heal().await
+    }
+
+    /// Breaks the link to the clients' own node, or to the opposite one if the victim is that. Clients may have to leave either end.
+    async fn split(&self, victim: usize) -> Result<(), String> {
+        let network = self.network.ok_or("there is no network to cut")?;
+        let scene = &self.fleet.scene;
+        let count = self.fleet.nodes.len();
+        let other =
+            Some(scene.entry.get()).filter(|entry| *entry != victim).unwrap_or((victim + count / 2) % count);
+        scene.victims.borrow_mut().insert(other);
+        scene.avoided.borrow_mut().extend([victim, other]);
+        network.cut(Sender::Node(other), victim).await?;
+        network.cut(Sender::Node(victim), other).await?;
+        self.others_serve().await;
+        scene.avoided.borrow_mut().remove(&other);
         network.heal().await
     }
 

@@ -66,6 +66,7 @@ impl Fleet {
         let founders = match setup.way {
             Way::Single | Way::Journal => 1,
             _ if setup.event == Event::Zone => REPLICAS * NODES_PER_ZONE,
+            _ if setup.event.is_partial_partition() => MAX_NODES,
             Way::Relay => REPLICAS + 1,
             _ => REPLICAS + usize::from(setup.event == Event::Remove),
         };

@@ -11,7 +11,6 @@ use crate::connection::ask;
 use crate::matrix::fleet::{Fleet, REPLICAS};
 use crate::matrix::link::{Link, words};
 use crate::matrix::scene::{Case, HANG, Harm, PREFIX};
-use crate::matrix::setup::Event;
 use crate::slots;
 
 /// Between two questions to one node.
@@ -54,7 +53,7 @@ pub async fn write_behind_its_back(fleet: &Fleet) {
     let scene = &fleet.scene;
     let key = format!("{}:{}", witness(fleet), scene.victims.borrow().len());
     Link::operator(&fleet.case).insist(&key, &["SET", &key, "1"]).await;
-    let lag = if scene.setup.event == Event::Cutoff { LAG } else { Duration::ZERO };
+    let lag = if scene.setup.event.is_partition() { LAG } else { Duration::ZERO };
     scene.missed.replace(Some((key, Instant::now() + lag)));
 }
 

@@ -31,6 +31,18 @@ const GATE: [&str; 20] = [
     "sentinel-nospace",
 ];
 
+/// Six nodes, of which half have no replica of a given shard, under partial partitions.
+const SIX: [&str; 8] = [
+    "cluster-oneway-shards",
+    "cluster-split-shards",
+    "leader-oneway-shards",
+    "follower-split-shards",
+    "relay-oneway",
+    "relay-split-shards",
+    "sentinel-oneway-shards",
+    "sentinel-split",
+];
+
 /// Cells that share their nodes and their event.
 #[derive(Clone)]
 pub struct Run {
@@ -102,6 +114,7 @@ pub fn select(names: &[String]) -> Result<Vec<Run>, String> {
     match names {
         [] => GATE.into_iter().map(Run::named).collect(),
         [only] if only == "pairs" => select(&[]).map(with_every_pair),
+        [only] if only == "six" => SIX.into_iter().map(Run::named).collect(),
         names => names.iter().map(|name| Run::named(name)).collect(),
     }
 }

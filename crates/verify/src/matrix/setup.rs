@@ -43,6 +43,10 @@ pub enum Event {
     Stop,
     /// A partition from the other nodes. Clients still reach it.
     Cutoff,
+    /// Among six nodes, it hears none of the others, although its own packets reach them.
+    Oneway,
+    /// Among six nodes, it and one other do not reach each other.
+    Split,
     /// Its syncs fail.
     Disk,
     /// Its disk is slow; then a follower's is, and then all are.
@@ -76,6 +80,16 @@ impl Event {
             Event::Nospace => Some(DiskFault::Full),
             _ => None,
         }
+    }
+
+    /// Whether it breaks only some links, or one direction. These events are in neither the gate nor `pairs`, but in `six`.
+    pub fn is_partial_partition(self) -> bool {
+        matches!(self, Event::Oneway | Event::Split)
+    }
+
+    /// Whether nodes keep running, and miss what others say.
+    pub fn is_partition(self) -> bool {
+        self == Event::Cutoff || self.is_partial_partition()
     }
 
     /// Whether an operator would do it on purpose, and expect that clients see no error.
@@ -123,7 +137,7 @@ pub struct Setup {
 }
 
 impl Setup {
-    /// All that are possible, in a fixed order.
+    /// All that are possible, in a fixed order, but for partial partitions.
     pub fn all() -> Vec<Setup> {
         let states = State::value_variants();
         let mut all = Vec::new();
@@ -135,7 +149,7 @@ impl Setup {
                 }
             }
         }
-        all.retain(|setup| setup.conflict().is_none());
+        all.retain(|setup| setup.conflict().is_none() && !setup.event.is_partial_partition());
         all
     }
 

@@ -6,15 +6,36 @@ from concurrent.futures import ThreadPoolExecutor
 
 from redis import Redis, Sentinel
 from redis.backoff import ConstantBackoff, NoBackoff
+from redis.cache import CacheConfig, DefaultCache
 from redis.cluster import ClusterNode, RedisCluster
 from redis.retry import Retry
 
 HOST = "127.0.0.1"
 MAX_THREADS = 32  # more than the driver has requests under way
 clients = {}
+# Caching clients are not shared between threads, and only one of the driver's loops uses them.
+caching = {}
 
 
-def connect(name, ports, password):
+class CachingClient:
+    """Reads through redis-py's own cache, and counts the reads that it has answered."""
+
+    def __init__(self, name, ports, password):
+        self.cache = DefaultCache(CacheConfig(max_size=10_000))
+        self.client = connect(name, ports, password, protocol=3, cache=self.cache)
+        self.hits = 0
+
+    def entry(self, key):
+        return next((entry for known, entry in self.cache.collection.items() if key in known.redis_keys), None)
+
+    def get(self, key):
+        before = self.entry(key)
+        value = self.client.get(key)
+        self.hits += before is not None and before is self.entry(key)
+        return value
+
+
+def connect(name, ports, password, **further):
     _, port, settings = name.split("/")
     addresses = [(HOST, int(number)) for number in ports.split(",")]
     options = {}
@@ -25,7 +46,7 @@ def connect(name, ports, password):
         options = {**timeouts, "retry": Retry(ConstantBackoff(0.1), 10)}  # for RedisCluster and Redis
         sentinel_kwargs = {**timeouts, "retry": Retry(NoBackoff(), 0)}  # for Sentinel, and for its master_for
         # end of recipe
-    options["decode_responses"] = True
+    options.update(further, decode_responses=True)
     if password:
         options.update(password=password, ssl=True)
         sentinel_kwargs["ssl"] = True
@@ -39,13 +60,19 @@ def connect(name, ports, password):
 def call(name, operation, key, value):
     if operation == "open":
         clients[name] = connect(name, key, value)
+        if name.startswith("redis-py-cache/"):
+            caching[name] = CachingClient(name, key, value)
         return None
     client = clients[name]
     match operation:
-        case "set":
+        case "set" | "put":
             return client.set(key, value)
         case "get":
             return client.get(key)
+        case "cached":
+            return caching[name].get(key)
+        case "hits":
+            return str(caching[name].hits)
         case "delete":
             return client.delete(key)
         case "list":

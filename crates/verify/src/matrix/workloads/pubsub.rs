@@ -12,7 +12,7 @@ use tokio::time::timeout;
 
 use crate::matrix::link::{Link, Outcome, elements};
 use crate::matrix::scene::{Case, GLANCE, HANG, Scene, number};
-use crate::matrix::setup::{Event, Way};
+use crate::matrix::setup::Way;
 
 /// Connections of the publisher, and subscribers.
 const POOL: usize = 3;
@@ -47,7 +47,7 @@ impl Sent {
         // A single node has nothing to pass on, and its subscribers end with it.
         let has_failed = scene.has_failed(by) && !scene.setup.way.is_single();
         // Publishers do not wait for a node that has been silent, nor for any at a cluster's port.
-        let was_silent = scene.setup.event == Event::Cutoff && scene.has_failed(at);
+        let was_silent = scene.setup.event.is_partition() && scene.has_failed(at);
         if has_failed && !self.is_after_recovery {
             Due::No
         } else if has_failed || was_silent || scene.setup.way == Way::Cluster {
