@@ -3,10 +3,16 @@
 //! Each peer gets a numbered [stream](sending), which is sent again after a broken connection and delivered once and in order. If
 //! messages have to be dropped all the same, the peer is told and closes the subscribers that have missed them.
 //!
+//! Sharded messages and keyspace notifications go only to the nodes that listen to them: each node [announces](announcing) its topics to
+//! those that [poll](polling) it.
+//!
 //! Messages have a lane of their own, so that neither a heartbeat nor the log ever waits behind them. One may be long, or have thousands
 //! of subscribers, so their tasks are of classes that may be slow.
 
+mod announcing;
 mod header;
+mod polling;
+mod polls;
 mod receiving;
 mod sending;
 
@@ -32,8 +38,8 @@ use tokio::time::Instant;
 use crate::node::relay::header::UNNUMBERED_SERVICE;
 use crate::node::relay::sending::{Batch, Stream};
 use crate::server::push::backlog::Receiver;
-use crate::server::push::publisher::{Lagging, Marked};
-use crate::server::push::publisher::{Messages, Outgoing, Publisher, To, Traffic};
+use crate::server::push::listeners::Listeners;
+use crate::server::push::publisher::{Marked, Messages, Outgoing, Publisher, To, Traffic};
 
 /// Bytes that are put together in one call.
 const AT_ONCE: usize = 256 << 10;
@@ -48,7 +54,10 @@ pub fn start(
 ) {
     let bus = cluster.bus();
     receiving::accept(bus, cluster.view(), inlet, metrics.clone(), clock);
-    spawn(Class::Batch, carry(outgoing, bus.clone(), cluster.view(), metrics, publisher.lagging.clone()));
+    announcing::start(bus, cluster.view(), publisher.clone());
+    let listeners = publisher.listeners.clone();
+    spawn(Class::Control, polling::follow(bus.clone(), cluster.view(), cluster.changed(), listeners));
+    spawn(Class::Batch, carry(outgoing, bus.clone(), cluster.view(), metrics, publisher.clone()));
     spawn(Class::Apply, receiving::deliver(incoming, publisher));
 }
 
@@ -58,7 +67,7 @@ async fn carry(
     bus: Bus,
     view: Arc<ArcSwap<View>>,
     metrics: Arc<Metrics>,
-    lagging: Arc<Lagging>,
+    publisher: Arc<Publisher>,
 ) {
     let mut streams = BTreeMap::new();
     // A call whose answer nobody waits for would not be sent. The bus bounds how many there are.
@@ -72,13 +81,16 @@ async fn carry(
         let Some(taken) = taken else { return };
         let (view, has_lost) = (view.load_full(), outgoing.take_loss());
         streams.retain(|id, _| view.topology.nodes.contains_key(id));
-        for (id, batch) in addressed(&view, &taken) {
+        for (id, batch) in addressed(&view, &publisher.listeners, &taken) {
+            let is_wanted = !batch.messages.is_empty() || !batch.receipts.is_empty();
+            if !is_wanted && !has_lost {
+                continue;
+            }
             if view.topology.version >= version::NUMBERED_PUBSUB {
-                let stream = streams
-                    .entry(id)
-                    .or_insert_with(|| Stream::open(bus.clone(), metrics.clone(), id, lagging.clone()));
+                let stream = streams.entry(id).or_insert_with(|| {
+                    Stream::open(bus.clone(), metrics.clone(), id, publisher.lagging.clone())
+                });
                 let notice = has_lost.then(|| Batch::notice(batch.peer, Instant::now()));
-                let is_wanted = !batch.messages.is_empty() || !batch.receipts.is_empty();
                 for batch in notice.into_iter().chain(is_wanted.then_some(batch)) {
                     // The stream's task takes it at once, and ends only when this end is dropped.
                     let _ = stream.send(batch).await;
@@ -96,11 +108,13 @@ async fn carry(
 }
 
 /// What each peer is to get: mostly all, which is then put together once.
-fn addressed(view: &View, taken: &[Outgoing]) -> Vec<(NodeId, Batch)> {
+fn addressed(view: &View, listeners: &Listeners, taken: &[Outgoing]) -> Vec<(NodeId, Batch)> {
     let (published, to_all) = (Instant::now(), taken.iter().all(|one| one.to == To::All));
     let all = to_all.then(|| together(&Vec::from_iter(taken)));
+    let announcements = listeners.consult(taken.iter().filter_map(|one| one.to.topic()), published);
     let peers = view.topology.nodes.iter().filter(|(id, _)| **id != view.me).map(|(id, node)| {
-        let meant = Vec::from_iter(taken.iter().filter(|one| is_for(view, one.to, id)));
+        let announced = announcements.get(id);
+        let meant = Vec::from_iter(taken.iter().filter(|one| one.to.includes(&view.topology, id, announced)));
         let (mut place, mut receipts) = (0, Vec::new());
         if meant.iter().any(|one| one.receipt.is_some()) {
             for one in &meant {
@@ -112,19 +126,6 @@ fn addressed(view: &View, taken: &[Outgoing]) -> Vec<(NodeId, Batch)> {
         (*id, Batch { peer: Peer { node: Some(*id), addr: node.bus }, messages, published, receipts })
     });
     peers.collect()
-}
-
-fn is_for(view: &View, to: To, id: &NodeId) -> bool {
-    let has_copy =
-        |shard| view.topology.shards.get(&shard).is_some_and(|shard| shard.copies.contains_key(id));
-    let is_standalone = || view.topology.nodes.get(id).is_some_and(|node| !node.standalone.are_none());
-    match to {
-        To::All => true,
-        To::Node(node) => node == *id,
-        To::CopiesOf(slot) => is_standalone() || view.topology.slots.owner(slot).is_some_and(has_copy),
-        To::StandaloneWithout(shard) => is_standalone() && !has_copy(shard),
-        To::Without(shard) => !has_copy(shard),
-    }
 }
 
 fn count(mut messages: &[u8]) -> usize {

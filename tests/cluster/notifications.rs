@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use slotcast_wire::slot::slot_of;
 
 use crate::nodes::{Cluster, Connection, LIMIT, ask};
+use crate::standalone::{OFFSET, planned};
 
 /// Listens at some nodes for keys that are set.
 struct Ears {
@@ -119,4 +120,29 @@ fn a_node_without_a_copy_is_told_by_the_leader() {
     let keys = set(&cluster, 0..100);
     assert_eq!(keys.len(), 100);
     ears.until(&cluster, &keys, 3);
+}
+
+#[test]
+fn a_plain_subscriber_hears_the_same_at_a_node_with_a_replica_and_at_one_without() {
+    let flags = ["--durability", "memory", "--cluster-shards", "1", "--notify-keyspace-events", "KAm"];
+    let cluster = planned(4, "events-alike", &flags).serving();
+    cluster.is_arranged_everywhere();
+    let ports = Vec::from_iter(cluster.ports.iter().map(|port| port + OFFSET));
+    let mut subscribers =
+        Vec::from_iter(ports.iter().map(|port| Connection::subscribed(*port, "SUBSCRIBE __keyspace@0__:k")));
+    for port in ports {
+        let mut client = Connection::open(port);
+        for (request, events) in [
+            ("EXISTS k", &["keymiss"][..]),
+            ("SET k 1", &["set"]),
+            ("EVAL \"redis.call('incr', KEYS[1])\" 1 k", &["incrby"]),
+            ("PEXPIRE k 100", &["expire", "expired"]),
+        ] {
+            client.ask(request);
+            for subscriber in &mut subscribers {
+                let heard = Vec::from_iter(events.iter().map(|_| subscriber.array().remove(2)));
+                assert_eq!(heard, events, "{request}");
+            }
+        }
+    }
 }

@@ -1,10 +1,17 @@
 //! Pub/Sub over the nodes of a cluster.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+use std::time::{Duration, Instant};
+
+use slotcast_base::version;
 use slotcast_testkit::client::connect;
 use slotcast_testkit::poll;
+use slotcast_testkit::proxy::{ANY_PORT, Link, listen, loopback};
 use slotcast_wire::args::OwnedArgs;
 
 use crate::nodes::{Cluster, Connection, LIMIT, NODES, ask};
+use crate::standalone::{OFFSET, planned};
 
 #[test]
 fn a_message_reaches_the_subscribers_of_every_node_also_without_one_of_them() {
@@ -104,4 +111,121 @@ fn a_node_that_leaves_acknowledges_no_message_that_the_others_would_refuse() {
     cluster.says(3, "this node begins anew");
     let reply = publisher.ask("PUBLISH news last");
     assert!(reply.starts_with("-MOVED") || reply.starts_with("-CLUSTERDOWN"), "{reply}");
+}
+
+/// One shard on three nodes, and a fourth node without a replica. Returns how many bytes the others have sent to the fourth.
+fn with_a_spare_node(name: &str, version: Option<u16>) -> (Cluster, Arc<AtomicUsize>) {
+    let flags = ["--durability", "memory", "--cluster-shards", "1", "--notify-keyspace-events", "E$"];
+    let mut cluster = planned(NODES + 1, name, &flags);
+    cluster.version = version;
+    cluster.seeds = NODES;
+    let bus_port = cluster.ports[NODES] + 10_000;
+    let received = Arc::new(AtomicUsize::new(0));
+    let counter = received.clone();
+    let proxy = listen(ANY_PORT, move |client| {
+        let counter = counter.clone();
+        async move {
+            let count = |bytes: &[u8]| {
+                counter.fetch_add(bytes.len(), SeqCst);
+                false
+            };
+            Link::open(client, loopback(bus_port)).await?.carry_until(count, |_| false).await.map(drop)
+        }
+    });
+    for n in 0..NODES {
+        cluster.run(n);
+    }
+    cluster.run_with(NODES, &["--cluster-announce-bus-port", &proxy.unwrap().port().to_string()]);
+    cluster.serves();
+    cluster.is_arranged_everywhere();
+    (cluster, received)
+}
+
+/// Whether a sharded message, and a write's notification, each travel to the node whose `received` bytes are counted.
+fn travels(cluster: &Cluster, received: &AtomicUsize) -> [bool; 2] {
+    let long = "x".repeat(200_000);
+    let mut clients = Vec::from_iter(cluster.ports[..NODES].iter().map(|port| connect(port + OFFSET)));
+    [["SPUBLISH", "news", &long], ["SET", &long, "1"]].map(|request| {
+        let before = received.load(SeqCst);
+        clients[0].call(request);
+        // Its reply comes when all nodes have had the earlier messages of that node.
+        for client in &mut clients {
+            client.ask("PUBLISH barrier x");
+        }
+        received.load(SeqCst) - before >= long.len()
+    })
+}
+
+#[test]
+fn sharded_messages_and_notifications_travel_only_while_somebody_listens() {
+    let (cluster, received) = with_a_spare_node("pubsub-listeners", None);
+    let becomes = |expected| poll::value(LIMIT, || travels(&cluster, &received), |now| *now == expected);
+    let spare = cluster.ports[3] + OFFSET;
+    let _unrelated =
+        ["SSUBSCRIBE other", "SUBSCRIBE news", "PSUBSCRIBE n*"].map(|it| Connection::subscribed(spare, it));
+    becomes([false, false]);
+    let sharded = Connection::subscribed(spare, "SSUBSCRIBE news");
+    assert_eq!(travels(&cluster, &received), [true, false]);
+    let notified = Connection::subscribed(spare, "PSUBSCRIBE __key*");
+    assert_eq!(travels(&cluster, &received), [true, true]);
+    drop((sharded, notified));
+    becomes([false, false]);
+}
+
+#[test]
+fn before_all_nodes_announce_their_topics_each_is_sent_everything() {
+    let (cluster, received) = with_a_spare_node("pubsub-older", Some(version::MANY_ARGUMENTS - 1));
+    assert_eq!(travels(&cluster, &received), [true, true]);
+}
+
+/// Subscribes to new shard channels at one node, each of which another node publishes to right behind the acknowledgement.
+#[track_caller]
+fn misses_none(cluster: &Cluster, (at, from): (usize, usize), name: &str, channels: usize) {
+    let mut subscriber = Connection::open(cluster.ports[at] + OFFSET);
+    let mut publisher = Connection::open(cluster.ports[from] + OFFSET);
+    for channel in (0..channels).map(|n| format!("{name}:{n}")) {
+        subscriber.send(&format!("SSUBSCRIBE {channel}\r\n"));
+        assert_eq!(subscriber.array()[..2], ["ssubscribe", &channel]);
+        assert_eq!(publisher.ask(&format!("SPUBLISH {channel} hello")), ":1", "{channel}");
+        assert_eq!(subscriber.array(), ["smessage", &channel, "hello"]);
+    }
+}
+
+#[test]
+fn an_acknowledged_subscription_misses_nothing_whichever_nodes_stop_and_start() {
+    let mut cluster =
+        planned(4, "pubsub-acknowledged", &["--durability", "memory", "--cluster-shards", "1"]).serving();
+    cluster.is_arranged_everywhere();
+    misses_none(&cluster, (3, 0), "rush", 100);
+
+    // The acknowledgement waits for a node that stands still, but not for ever.
+    cluster.freeze_unfenced(2);
+    let begun = Instant::now();
+    let mut patient = Connection::subscribed(cluster.ports[1] + OFFSET, "SSUBSCRIBE patient");
+    assert!(begun.elapsed() >= Duration::from_secs(1));
+    cluster.kill(2);
+    misses_none(&cluster, (0, 1), "dead", 3);
+    cluster.run(2);
+    cluster.is_arranged_everywhere();
+    assert_eq!(ask(cluster.ports[2] + OFFSET, &["SPUBLISH", "patient", "back"]).unwrap(), ":1");
+    assert_eq!(patient.array(), ["smessage", "patient", "back"]);
+    misses_none(&cluster, (2, 3), "restarted", 3);
+    misses_none(&cluster, (3, 2), "returned", 3);
+}
+
+#[test]
+fn a_shard_channels_subscriber_goes_on_hearing_when_its_nodes_replica_is_taken_away() {
+    let cluster = Cluster::start("pubsub-stays", &["--durability", "memory", "--cluster-shards", "1"]);
+    cluster.is_arranged_everywhere();
+    let mut subscribers =
+        Vec::from_iter(cluster.ports.iter().map(|port| Connection::subscribed(*port, "SSUBSCRIBE news")));
+    assert_eq!(cluster.ask(&["CLUSTER", "ARRANGE", "COPIES", "1"]), "+OK");
+    let is_redirected =
+        |port: &&u16| ask(**port, &["SUNSUBSCRIBE", "news"]).is_ok_and(|it| it.starts_with("-MOVED"));
+    cluster.eventually("one replica is left", || cluster.ports.iter().filter(is_redirected).count() == 2);
+    cluster.is_arranged_everywhere();
+    assert_eq!(cluster.ask(&["SPUBLISH", "news", "still"]), ":1");
+    for subscriber in &mut subscribers {
+        assert_eq!(subscriber.array(), ["smessage", "news", "still"]);
+    }
 }

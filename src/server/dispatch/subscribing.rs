@@ -42,11 +42,18 @@ impl Listening {
 
     /// Lets the outbox and the tracking table follow what a session command has changed. Messages that were queued for
     /// a subscription that has ended, or in a protocol that is no longer spoken, go before the reply that says so.
+    /// The reply to a new subscription waits until the other nodes know of it.
     pub fn follow(&self, turn: &Turn<'_>, client: &mut Requester<'_>) {
         let speaks_otherwise = client.session.proto != self.proto;
         let tracks_otherwise = client.session.tracking_changes() != self.tracking;
         if tracks_otherwise || (speaks_otherwise && client.session.tracking.on) {
             turn.server.follow_tracking(client.session, client.outbox);
+        }
+        if let Some(generation) = client.session.subscriptions.take_needed()
+            && turn.view.is_some()
+            && !turn.server.publisher.subscribers().interest().is_confirmed(generation)
+        {
+            client.outbox.amendments.add(None, Amendment::Subscription(generation));
         }
         let monitors_no_more = self.monitors && !client.session.monitors;
         if monitors_no_more {

@@ -2,6 +2,7 @@
 //!
 //! At the standalone port PUBLISH, PUBSUB, CONFIG SET and some CLIENT commands concern all nodes. Such a request executes here first,
 //! alone or in a transaction, and its reply is written. Before it leaves, the connection waits for the other nodes and amends it.
+//! At any port, a subscription waits in the same way until the other nodes know of it.
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -19,6 +20,8 @@ pub enum Amendment {
     AllNodes(OwnedArgs, Vec<u8>),
     /// CLIENT TRACKING with a REDIRECT to no connection of this node.
     Redirect(OwnedArgs),
+    /// A subscription, which needs the other nodes to have this generation of the node's topics. Its reply stays as it is.
+    Subscription(u64),
 }
 
 /// An amendment with its reply's place in the connection's output; `None`: the client gets no such reply.
@@ -39,8 +42,8 @@ impl Amendments {
         self.count.fetch_add(1, Ordering::Release);
     }
 
-    /// One more for a message that has just gone out, and whose receivers no reply counts. Messages arrive in order, so it stands for
-    /// the last such one too: a script may publish any number.
+    /// One more for messages whose receivers no reply counts. It has to cover all that have gone out so far, as it replaces the last
+    /// such one: a script may publish any number.
     pub fn add_uncounted(&self, confirmation: Confirmation) {
         let mut open = self.open.lock();
         open.pop_if(|last| matches!(last, (None, Amendment::Message(..))));

@@ -5,6 +5,7 @@ pub(crate) mod backlog;
 mod delivered;
 pub mod feeding;
 pub mod invalidation;
+pub mod listeners;
 pub(crate) mod mirrored;
 pub(crate) mod monitoring;
 pub mod notifications;

@@ -8,6 +8,8 @@
 //! before its subscribers have read them. Where a snapshot lets a copy skip some, the subscribers that miss them are closed.
 //! Subscribers at the standalone port know of no other nodes, so for them the scope is always `cluster`.
 //!
+//! Only nodes that [listen](crate::server::push::listeners) are sent any. No log has a read, so its `keymiss` goes to the other replicas too.
+//!
 //! What scripts in entries of rules before 5 publish goes the same way.
 //!
 //! Called under the slots' locks, so it only writes the messages down; in a cluster another task delivers them.
@@ -16,19 +18,24 @@ use std::sync::Arc;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use arc_swap::ArcSwap;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use slotcast_base::id::{GroupId, NodeId};
+use slotcast_base::version;
 use slotcast_config::Config;
 use slotcast_config::notify::NotifyEvents;
 use slotcast_config::setting::{Live, NotifyScope};
-use slotcast_keyspace::event::Occurrence;
+use slotcast_keyspace::event::{Class, Occurrence};
 use slotcast_keyspace::locked::Publication;
 use slotcast_session::pubsub::message::Message;
+use slotcast_session::pubsub::topics::Topic;
 use slotcast_shard::forwarding::messages::MessageId;
 use slotcast_shard::log::request::with_args;
+use slotcast_topology::Topology;
 use slotcast_topology::view::View;
+use slotcast_wire::slot::slot_of;
 use tokio::time::Instant;
 
+use crate::server::push::listeners::Announcements;
 use crate::server::push::publisher::{Messages, Publisher, STANDALONE_ONLY, To, message_of};
 
 /// See the module's documentation.
@@ -39,6 +46,15 @@ pub struct Notifications {
     view: OnceLock<Arc<ArcSwap<View>>>,
     /// This node has a standalone port.
     is_standalone: bool,
+    audience: ArcSwapOption<Audience>,
+}
+
+/// The other nodes that may listen to a topic, and what that follows from. It spares each write a walk over all nodes.
+struct Audience {
+    topic: Topic,
+    topology: Arc<Topology>,
+    announcements: Arc<Announcements>,
+    nodes: Vec<NodeId>,
 }
 
 /// The scope is `cluster`.
@@ -50,7 +66,13 @@ impl Notifications {
         let wanted = Arc::new(AtomicU32::new(bits(&config.live())));
         let followed = wanted.clone();
         config.on_change(move |live| followed.store(bits(live), Ordering::Relaxed));
-        Self { publisher, wanted, view: OnceLock::new(), is_standalone: config.startup.serves_standalone() }
+        Self {
+            publisher,
+            wanted,
+            view: OnceLock::new(),
+            is_standalone: config.startup.serves_standalone(),
+            audience: ArcSwapOption::empty(),
+        }
     }
 
     /// Where the cluster's view is found, once there is one.
@@ -69,7 +91,11 @@ impl Notifications {
     fn has_listeners(&self, wanted: u32, shard: GroupId, here: bool) -> bool {
         let everywhere = wanted & EVERYWHERE != 0;
         (here || everywhere || self.is_standalone) && self.publisher.subscribers().listens()
-            || here && self.some_lack(shard, everywhere)
+            || here
+                && self.is_heard_elsewhere(
+                    topic(everywhere),
+                    self.except(shard, letters(wanted).admits(Class::Miss.letter())),
+                )
     }
 
     /// Announces what happened to keys of a shard's database.
@@ -77,15 +103,16 @@ impl Notifications {
         let wanted = self.wanted.load(Ordering::Relaxed);
         let everywhere = wanted & EVERYWHERE != 0;
         let batch = |is_for_all| {
-            let batch = messages(NotifyEvents::from_bits(wanted & !EVERYWHERE), database, events, is_for_all);
+            let batch = messages(letters(wanted), database, events, is_for_all);
             (!batch.is_empty()).then_some(batch)
         };
-        if here
-            && self.some_lack(shard, everywhere)
-            && let Some(batch) = batch(everywhere)
-        {
-            self.publisher
-                .send(if everywhere { To::Without(shard) } else { To::StandaloneWithout(shard) }, batch);
+        if here {
+            let except = self.except(shard, events.iter().all(|one| one.event.class == Class::Miss));
+            if self.is_heard_elsewhere(topic(everywhere), except)
+                && let Some(batch) = batch(everywhere)
+            {
+                self.publisher.send(To::Notified(topic(everywhere), except), batch);
+            }
         }
         if self.publisher.subscribers().listens()
             && (here || !self.is_leaving(shard))
@@ -124,8 +151,12 @@ impl Notifications {
                 self.publisher.deliver_in_order(message, Some(id));
             }
             let Some(led) = view.topology.shards.get(&shard).filter(|_| here) else { return };
+            let to = if message.sharded { To::Slot(slot_of(message.channel)) } else { To::All };
+            let announcements = self.publisher.listeners.consult(to.topic(), Instant::now());
             let needs_copy = |node: &NodeId| {
-                !led.copies.contains_key(node) || self.publisher.is_relaying(*node, Instant::now)
+                *node != view.me
+                    && to.includes(&view.topology, node, announcements.get(node))
+                    && (!led.copies.contains_key(node) || self.publisher.is_relaying(*node, Instant::now))
             };
             for node in view.topology.nodes.keys().filter(|node| needs_copy(node) && keeps_up(node)) {
                 self.publisher.send_copy(*node, message, id);
@@ -139,13 +170,49 @@ impl Notifications {
         view.topology.shards.get(&shard).is_some_and(|shard| shard.leaving.contains_key(&view.me))
     }
 
-    /// Whether some node that is to hear of a shard's events has no copy of it.
-    fn some_lack(&self, shard: GroupId, everywhere: bool) -> bool {
-        let Some(view) = self.view.get() else { return false };
-        let topology = &view.load().topology;
-        let has_copy = |id| topology.shards.get(&shard).is_some_and(|shard| shard.copies.contains_key(id));
-        topology.nodes.iter().any(|(id, node)| (everywhere || !node.standalone.are_none()) && !has_copy(id))
+    /// The shard whose replicas need not be sent its events, because they find them in their logs. They find no misses there.
+    fn except(&self, shard: GroupId, are_misses: bool) -> Option<GroupId> {
+        let has_topics = |view: &Arc<ArcSwap<View>>| view.load().topology.version >= version::MANY_ARGUMENTS;
+        (!are_misses || !self.view.get().is_some_and(has_topics)).then_some(shard)
     }
+
+    /// Whether [`To::Notified`] would include any node.
+    fn is_heard_elsewhere(&self, topic: Topic, except: Option<GroupId>) -> bool {
+        let Some(view) = self.view.get().map(|view| view.load()) else { return false };
+        let topology = &view.topology;
+        let replicas = except.and_then(|shard| topology.shards.get(&shard)).map(|shard| &shard.copies);
+        if replicas.is_some_and(|replicas| topology.nodes.keys().eq(replicas.keys())) {
+            return false;
+        }
+        let any_lacks =
+            |nodes: &[NodeId]| nodes.iter().any(|id| replicas.is_none_or(|all| !all.contains_key(id)));
+        let announcements = self.publisher.listeners.consult([topic], Instant::now());
+        if let Some(known) = &*self.audience.load()
+            && known.topic == topic
+            && Arc::ptr_eq(&known.topology, topology)
+            && Arc::ptr_eq(&known.announcements, &announcements)
+        {
+            return any_lacks(&known.nodes);
+        }
+        let listens = |id: &NodeId| {
+            *id != view.me && To::Notified(topic, None).includes(topology, id, announcements.get(id))
+        };
+        let nodes: Vec<NodeId> = topology.nodes.keys().copied().filter(listens).collect();
+        let is_heard = any_lacks(&nodes);
+        let audience =
+            Audience { topic, topology: topology.clone(), announcements: announcements.clone(), nodes };
+        self.audience.store(Some(Arc::new(audience)));
+        is_heard
+    }
+}
+
+/// What a node without a replica has to listen to. With the scope `node` only its standalone port gets the events of others.
+fn topic(everywhere: bool) -> Topic {
+    if everywhere { Topic::NOTIFICATIONS } else { Topic::STANDALONE_NOTIFICATIONS }
+}
+
+fn letters(wanted: u32) -> NotifyEvents {
+    NotifyEvents::from_bits(wanted & !EVERYWHERE)
 }
 
 fn bits(live: &Live) -> u32 {
@@ -177,7 +244,7 @@ fn messages(wanted: NotifyEvents, database: u32, events: &[Occurrence], is_for_a
 
 #[cfg(test)]
 mod tests {
-    use slotcast_keyspace::event::{Class, Event};
+    use slotcast_keyspace::event::Event;
 
     use super::*;
 

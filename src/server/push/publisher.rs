@@ -17,12 +17,15 @@ use slotcast_base::codec::Malformed;
 use slotcast_base::id::{GroupId, NodeId};
 use slotcast_base::metrics::Metrics;
 use slotcast_base::time::Millis;
+use slotcast_base::version;
 use slotcast_command::error::CommandError;
 use slotcast_config::Config;
 use slotcast_session::pubsub::message::{Message, Push};
-use slotcast_session::pubsub::registry::{Kind, Registry};
+use slotcast_session::pubsub::registry::{Kind, NOTIFICATIONS, Registry};
+use slotcast_session::pubsub::topics::Topic;
 use slotcast_session::shared::clients::Client;
 use slotcast_shard::forwarding::messages::MessageId;
+use slotcast_topology::Topology;
 use slotcast_wire::args::Args;
 use slotcast_wire::slot::slot_of;
 use tokio::sync::oneshot;
@@ -30,6 +33,7 @@ use tokio::time::Instant;
 
 use crate::server::push::backlog::{Receiver, Sender, backlog};
 use crate::server::push::delivered::Delivered;
+use crate::server::push::listeners::{Announced, Listeners};
 use crate::server::push::outbox::Outbox;
 use crate::server::push::receipt::{Confirmation, Receipt};
 
@@ -72,6 +76,8 @@ pub struct Publisher {
     last_reads: Mutex<BTreeMap<NodeId, Instant>>,
     /// The nodes that may still lack messages whose publishers have stopped waiting for them.
     pub lagging: Arc<Lagging>,
+    /// What the other nodes' clients listen to.
+    pub listeners: Arc<Listeners>,
 }
 
 /// See [`Publisher::lagging`].
@@ -130,14 +136,50 @@ pub type Messages = bytes::Bytes;
 pub enum To {
     /// All.
     All,
-    /// Those with a copy of the shard that owns this slot, and those with a standalone port, where any shard channel is served.
-    CopiesOf(u16),
-    /// Those without a copy of this shard.
-    Without(GroupId),
-    /// Those of them that have a standalone port.
-    StandaloneWithout(GroupId),
+    /// Those that may listen to the shard channels of this slot.
+    Slot(u16),
+    /// Those that may listen to a topic of keyspace notifications, except the nodes with a replica of this shard.
+    Notified(Topic, Option<GroupId>),
     /// This one.
     Node(NodeId),
+}
+
+impl To {
+    /// The topic that a node has to listen to, if any.
+    pub fn topic(self) -> Option<Topic> {
+        match self {
+            To::All | To::Node(_) => None,
+            To::Slot(slot) => Some(Topic::slot(slot)),
+            To::Notified(topic, _) => Some(topic),
+        }
+    }
+
+    /// Whether another node is among them. `announced` is what this one has from it.
+    pub fn includes(self, topology: &Topology, id: &NodeId, announced: Option<&Announced>) -> bool {
+        let has_replica =
+            |shard| topology.shards.get(&shard).is_some_and(|shard| shard.copies.contains_key(id));
+        let is_standalone = || topology.nodes.get(id).is_some_and(|node| !node.standalone.are_none());
+        let may_listen = |topic| announced.is_none_or(|announced| announced.may_listen(topic));
+        match self {
+            To::All => true,
+            To::Node(node) => node == *id,
+            To::Slot(slot) => {
+                // A subscriber stays where it is when the slot or the replica moves away.
+                let may_have_stayed = announced
+                    .map_or(topology.version >= version::MANY_ARGUMENTS, |announced| {
+                        announced.names(Topic::slot(slot))
+                    });
+                let takes_subscribers =
+                    || is_standalone() || topology.slots.owner(slot).is_some_and(has_replica);
+                may_have_stayed || may_listen(Topic::slot(slot)) && takes_subscribers()
+            }
+            To::Notified(topic, except) => {
+                may_listen(topic)
+                    && (topic == Topic::NOTIFICATIONS || is_standalone())
+                    && !except.is_some_and(has_replica)
+            }
+        }
+    }
 }
 
 /// Messages for other nodes.
@@ -200,6 +242,7 @@ impl Publisher {
             last_copies: Mutex::default(),
             last_reads: Mutex::default(),
             lagging: Arc::default(),
+            listeners: Arc::new(Listeners::new(Instant::now())),
         };
         (publisher, traffic)
     }
@@ -236,7 +279,7 @@ impl Publisher {
             if message.encoded_len() > MAX_MESSAGE {
                 return Err(TOO_LONG);
             }
-            let to = if message.sharded { To::CopiesOf(slot_of(message.channel)) } else { To::All };
+            let to = if message.sharded { To::Slot(slot_of(message.channel)) } else { To::All };
             self.queue(Outgoing { to, messages: encoded(message, id), receipt });
         }
         Ok((self.deliver_in_order(message, id), confirmation))
@@ -323,9 +366,14 @@ impl Publisher {
 
     /// Ends when the other nodes have all that was queued for them, or are not waited for any more.
     pub async fn flush(&self) {
+        let _ = self.confirm_all().await;
+    }
+
+    /// The same for what is queued at the time of this call.
+    pub fn confirm_all(&self) -> Confirmation {
         let (receipt, confirmation) = Receipt::new();
         self.queue(Outgoing { to: To::All, messages: Messages::new(), receipt: Some(receipt) });
-        let _ = confirmation.await;
+        confirmation
     }
 
     fn queue(&self, outgoing: Outgoing) {
@@ -345,7 +393,13 @@ impl Publisher {
 
     /// Closes the subscribers that may listen to keyspace notifications.
     pub fn close_keyspace_subscribers(&self, why: &str) {
-        let ids = self.subscribers.under_prefix(b"__key");
+        let ids = self.subscribers.under_prefix(NOTIFICATIONS);
+        self.close_those(|client| ids.contains(&client.id), why);
+    }
+
+    /// Closes the subscribers that may listen to these topics.
+    pub fn close_listeners(&self, topics: &BTreeSet<Topic>, why: &str) {
+        let ids = self.subscribers.of_topics(topics);
         self.close_those(|client| ids.contains(&client.id), why);
     }
 
@@ -458,7 +512,7 @@ mod tests {
         let message = Message { sharded: true, channel: b"news", payload: b"hi" };
         assert_eq!(publisher.publish(message), Ok(0));
         let sent = traffic.outgoing.next(1).await.expect("a message");
-        assert_eq!(sent[0].to, To::CopiesOf(slot_of(b"news")));
+        assert_eq!(sent[0].to, To::Slot(slot_of(b"news")));
         publisher.hand_over(sent[0].messages.clone());
         let outbox = subscriber(&publisher, &Clients::default(), Kind::Shard, b"news");
         traffic.incoming.next(1).await.expect("a notice");

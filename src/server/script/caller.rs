@@ -176,7 +176,10 @@ impl<N: Borrow<Server>, S: Borrow<Session>> Client<N, S> {
             // At the standalone port the script's reply waits for its messages, as that of PUBLISH does.
             Ok((_, Some(elsewhere))) => {
                 if let Some(outbox) = server.publisher.outbox(self.session.borrow().client.id) {
-                    outbox.amendments.add_uncounted(elsewhere);
+                    // A sharded message does not follow the earlier ones to every node.
+                    let all =
+                        if message_of(args).sharded { server.publisher.confirm_all() } else { elsewhere };
+                    outbox.amendments.add_uncounted(all);
                 }
             }
             Ok((_, None)) => {}

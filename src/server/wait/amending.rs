@@ -69,6 +69,10 @@ impl Connection {
                 reply.integer((here as i64).saturating_add_unsigned(delivery.receivers));
                 return Some(());
             }
+            Amendment::Subscription(generation) => {
+                self.server.publisher.subscribers().interest().until_confirmed(generation).await;
+                return Some(());
+            }
             Amendment::AllNodes(request, own) => {
                 self.server.all_nodes.as_ref()?.answer(request.as_args(), &own, reply).await;
                 request

@@ -111,7 +111,8 @@ fn join(session: &mut Session, context: &Context, kind: Kind, args: Args<'_>, re
         };
         // The Sentinel port's channels are apart from the applications'.
         if is_new && !session.port.sentinel {
-            context.subscribers.subscribe(kind, name, session.client.id, session.port);
+            let generation = context.subscribers.subscribe(kind, name, session.client.id, session.port);
+            session.subscriptions.need(generation);
         }
         confirm(session, kind, words(kind).0, Some(name), reply);
     }

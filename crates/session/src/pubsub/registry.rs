@@ -12,6 +12,10 @@ use hashbrown::HashMap;
 use parking_lot::RwLock;
 use slotcast_base::glob;
 use slotcast_topology::PortKind;
+use slotcast_wire::slot::slot_of;
+
+use crate::pubsub::interest::Interest;
+use crate::pubsub::topics::Topic;
 
 /// What one may subscribe to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,6 +29,30 @@ pub enum Kind {
 }
 
 const STRIPES: usize = 64;
+
+/// What the channels of keyspace notifications begin with.
+pub const NOTIFICATIONS: &[u8] = b"__key";
+
+/// Whether a pattern may match some channel with this prefix.
+fn may_match(pattern: &[u8], prefix: &[u8]) -> bool {
+    let literal = pattern.split(|byte| b"*?[\\".contains(byte)).next().unwrap_or_default();
+    literal.starts_with(prefix) || literal != pattern && prefix.starts_with(literal)
+}
+
+/// What the other nodes have to send for a subscription, besides the messages of PUBLISH, which go everywhere.
+fn topics(kind: Kind, name: &[u8], port: PortKind) -> impl Iterator<Item = Topic> {
+    let is_notified = match kind {
+        Kind::Channel => name.starts_with(NOTIFICATIONS),
+        Kind::Pattern => may_match(name, NOTIFICATIONS),
+        Kind::Shard => false,
+    };
+    let topics = [
+        (kind == Kind::Shard).then(|| Topic::slot(slot_of(name))),
+        is_notified.then_some(Topic::NOTIFICATIONS),
+        (is_notified && port.standalone).then_some(Topic::STANDALONE_NOTIFICATIONS),
+    ];
+    topics.into_iter().flatten()
+}
 
 #[derive(Default)]
 struct Subscribers {
@@ -47,6 +75,7 @@ pub struct Registry {
     channels: Names,
     patterns: Names,
     shards: Names,
+    interest: Interest,
 }
 
 struct Names {
@@ -59,7 +88,12 @@ struct Names {
 
 impl Default for Registry {
     fn default() -> Self {
-        Self { channels: Names::new(STRIPES), patterns: Names::new(1), shards: Names::new(STRIPES) }
+        Self {
+            channels: Names::new(STRIPES),
+            patterns: Names::new(1),
+            shards: Names::new(STRIPES),
+            interest: Interest::default(),
+        }
     }
 }
 
@@ -91,26 +125,33 @@ impl Names {
 }
 
 impl Registry {
-    /// Adds a subscriber, which has come to `port`.
-    pub fn subscribe(&self, kind: Kind, name: &[u8], id: u64, port: PortKind) {
+    /// Adds a subscriber, which has come to `port`. Returns the generation of the [interest](Self::interest) that it needs.
+    pub fn subscribe(&self, kind: Kind, name: &[u8], id: u64, port: PortKind) -> u64 {
+        let topics = topics(kind, name, port);
         let (names, port) = (self.names(kind), usize::from(port.replica));
         let mut stripe = names.stripe(name).write();
         let subscribers = stripe.entry_ref(name).or_default();
-        if subscribers.ids.insert(id) {
-            subscribers.by_port[port] += 1;
-            names.by_port[port].fetch_add(usize::from(subscribers.by_port[port] == 1), Ordering::SeqCst);
-            names.count.fetch_add(usize::from(subscribers.ids.len() == 1), Ordering::SeqCst);
+        if !subscribers.ids.insert(id) {
+            return 0;
         }
+        subscribers.by_port[port] += 1;
+        names.by_port[port].fetch_add(usize::from(subscribers.by_port[port] == 1), Ordering::SeqCst);
+        names.count.fetch_add(usize::from(subscribers.ids.len() == 1), Ordering::SeqCst);
+        topics.map(|topic| self.interest.add(topic)).fold(0, u64::max)
     }
 
     /// Takes a subscriber out. What is published from here on doesn't reach it by this name.
     pub fn unsubscribe(&self, kind: Kind, name: &[u8], id: u64, port: PortKind) {
+        let topics = topics(kind, name, port);
         let (names, port) = (self.names(kind), usize::from(port.replica));
         let mut stripe = names.stripe(name).write();
         let Some(subscribers) = stripe.get_mut(name) else { return };
         if subscribers.ids.remove(&id) {
             subscribers.by_port[port] -= 1;
             names.by_port[port].fetch_sub(usize::from(subscribers.by_port[port] == 0), Ordering::SeqCst);
+            for topic in topics {
+                self.interest.remove(topic);
+            }
         }
         if subscribers.ids.is_empty() {
             stripe.remove(name);
@@ -146,11 +187,29 @@ impl Registry {
             ids.extend(subscribers.ids.iter().filter(|_| name.starts_with(prefix)));
         });
         self.patterns.each(|pattern, subscribers| {
-            let literal = pattern.split(|byte| b"*?[\\".contains(byte)).next().unwrap_or_default();
-            let may_match = literal.starts_with(prefix) || literal != pattern && prefix.starts_with(literal);
-            ids.extend(subscribers.ids.iter().filter(|_| may_match));
+            if may_match(pattern, prefix) {
+                ids.extend(&subscribers.ids);
+            }
         });
         ids
+    }
+
+    /// The subscribers that messages of these topics may reach.
+    pub fn of_topics(&self, topics: &BTreeSet<Topic>) -> BTreeSet<u64> {
+        let is_notified =
+            topics.contains(&Topic::NOTIFICATIONS) || topics.contains(&Topic::STANDALONE_NOTIFICATIONS);
+        let mut ids = if is_notified { self.under_prefix(NOTIFICATIONS) } else { BTreeSet::new() };
+        self.shards.each(|name, subscribers| {
+            if topics.contains(&Topic::slot(slot_of(name))) {
+                ids.extend(&subscribers.ids);
+            }
+        });
+        ids
+    }
+
+    /// The topics of all subscriptions.
+    pub fn interest(&self) -> &Interest {
+        &self.interest
     }
 
     /// How many names of a kind have subscribers: at one kind of port, or at any.

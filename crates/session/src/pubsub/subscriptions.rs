@@ -25,6 +25,8 @@ pub struct Subscriptions {
     names: [BTreeSet<Box<[u8]>>; 3],
     bytes: usize,
     left: u64,
+    /// See [`Subscriptions::take_needed`].
+    needed: u64,
 }
 
 impl Subscriptions {
@@ -90,6 +92,16 @@ impl Subscriptions {
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.names.iter().all(BTreeSet::is_empty)
+    }
+
+    /// A new subscription needs this generation of the node's [interest](crate::pubsub::interest).
+    pub(crate) fn need(&mut self, generation: u64) {
+        self.needed = self.needed.max(generation);
+    }
+
+    /// The newest generation that the subscriptions since the last call need, if they need any.
+    pub fn take_needed(&mut self) -> Option<u64> {
+        Some(std::mem::take(&mut self.needed)).filter(|generation| *generation > 0)
     }
 
     /// Counts what was ever removed.

@@ -1,0 +1,127 @@
+//! What the other nodes' clients listen to, so that sharded messages and keyspace notifications go nowhere else.
+//!
+//! A node that has announced nothing may listen to anything, and so may one that is out of touch. A node may also have acknowledged
+//! a subscription without waiting for this one. So the time of each topic's last message is kept, from which that node learns whether
+//! its subscribers have missed any.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
+use std::time::Duration;
+
+use arc_swap::{ArcSwap, Guard};
+use slotcast_base::id::NodeId;
+use slotcast_session::pubsub::topics::{Topic, Topics};
+use tokio::time::Instant;
+
+/// The topics of one other node.
+#[derive(Clone)]
+pub struct Announced {
+    topics: Arc<Topics>,
+    received: Instant,
+    /// Since when the node may have added topics that this one has not heard of.
+    outdated: Option<Instant>,
+}
+
+impl Announced {
+    /// Whether the node has named this very topic.
+    pub fn names(&self, topic: Topic) -> bool {
+        self.topics.contains(topic)
+    }
+
+    /// Whether the node may have subscribers of a topic.
+    pub fn may_listen(&self, topic: Topic) -> bool {
+        self.outdated.is_some() || self.topics.covers(topic)
+    }
+}
+
+/// By node.
+pub type Announcements = BTreeMap<NodeId, Announced>;
+
+/// Read by whoever sends messages, and changed by one task.
+pub struct Listeners {
+    announcements: ArcSwap<Announcements>,
+    /// By topic: when it last had a message, in milliseconds since `begun`, rounded up.
+    last_messages: Box<[AtomicU64]>,
+    begun: Instant,
+}
+
+impl Listeners {
+    /// No node has announced anything.
+    pub fn new(now: Instant) -> Listeners {
+        let last_messages = (0..Topic::COUNT).map(|_| AtomicU64::new(0)).collect();
+        Listeners { announcements: ArcSwap::default(), last_messages, begun: now }
+    }
+
+    /// What decides where messages of these topics go. They are noted first, so [`Listeners::learn`] overlooks none that is withheld.
+    pub fn consult(
+        &self,
+        topics: impl IntoIterator<Item = Topic>,
+        now: Instant,
+    ) -> Guard<Arc<Announcements>> {
+        let millis = now.saturating_duration_since(self.begun).as_millis() as u64 + 1;
+        for topic in topics {
+            let last = &self.last_messages[topic.index()];
+            if last.load(SeqCst) < millis {
+                last.fetch_max(millis, SeqCst);
+            }
+        }
+        self.announcements.load()
+    }
+
+    /// Takes a node's topics. Returns the new ones of which a message may have been withheld from it, each with the latest such time.
+    pub fn learn(&self, node: NodeId, topics: Topics, now: Instant) -> Vec<(Topic, Instant)> {
+        let topics = Arc::new(topics);
+        let announced = Announced { topics: topics.clone(), received: now, outdated: None };
+        let Some(former) = self.change(|all| all.insert(node, announced)) else { return Vec::new() };
+        let withheld = |topic: Topic| {
+            let last = self.begun + Duration::from_millis(self.last_messages[topic.index()].load(SeqCst));
+            (last > former.received).then(|| (topic, former.outdated.map_or(last, |since| since.min(last))))
+        };
+        topics.added_to(&former.topics).into_iter().filter_map(withheld).collect()
+    }
+
+    /// This node no longer hears of the changes of another's topics, and withholds nothing from it.
+    pub fn distrust(&self, node: NodeId, now: Instant) {
+        self.change(|all| {
+            if let Some(announced) = all.get_mut(&node) {
+                announced.outdated.get_or_insert(now);
+            }
+        });
+    }
+
+    /// A node has left the cluster.
+    pub fn forget(&self, node: NodeId) {
+        self.change(|all| all.remove(&node));
+    }
+
+    fn change<T>(&self, change: impl FnOnce(&mut Announcements) -> T) -> T {
+        let mut all = Announcements::clone(&self.announcements.load());
+        let result = change(&mut all);
+        self.announcements.store(Arc::new(all));
+        result
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NODE: NodeId = NodeId::from_bytes([1; 20]);
+
+    #[test]
+    fn a_node_is_told_of_its_new_topics_that_had_messages_while_they_were_withheld() {
+        let begun = Instant::now();
+        let at = |millis| begun + Duration::from_millis(millis);
+        let listeners = Listeners::new(begun);
+        let [early, withheld, heard, late] = [1, 2, 3, 4].map(Topic::slot);
+        listeners.consult([early], at(5));
+        assert_eq!(listeners.learn(NODE, Topics::from_iter([heard]), at(10)), []);
+        let announcements = listeners.consult([withheld, heard], at(20));
+        assert!(announcements[&NODE].may_listen(heard) && !announcements[&NODE].may_listen(withheld));
+        listeners.distrust(NODE, at(30));
+        assert!(listeners.consult([late], at(40))[&NODE].may_listen(late));
+        let all = Topics::from_iter([early, withheld, heard, late]);
+        assert_eq!(listeners.learn(NODE, all, at(50)), [(withheld, at(21)), (late, at(30))]);
+    }
+}
