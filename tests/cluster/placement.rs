@@ -4,6 +4,7 @@ use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use slotcast_testkit::poll;
+use slotcast_wire::slot::slot_of;
 
 use crate::full_cache_client::{Cache, MB, at_last, named};
 use crate::luck::reply;
@@ -252,4 +253,70 @@ fn a_node_that_is_too_small_does_not_replace_a_lost_one() {
     configure(&cluster.ports[2..], "maxmemory 0");
     until(cluster.ports[0], "CLUSTER HEALTH", |health| health.starts_with("good Settings of"));
     cluster.has_equal_copies();
+}
+
+#[test]
+fn a_fourth_node_is_sent_no_keys_that_have_left_its_shards() {
+    let mut cluster = Cluster::start("fourth-node", &[]);
+    let first = cluster.ports[0];
+    let keys = named("key", 0..1000);
+    Cache::at(&cluster.ports).write(&keys, 8000, &[]);
+    let fourth = cluster.add();
+    let port = cluster.ports[fourth];
+    let leads = |nodes: &str| {
+        nodes.lines().any(|line| line.contains(&format!(":{port}@")) && !line.ends_with("connected"))
+    };
+    cluster.eventually("it leads its shard", || {
+        is_arranged(first) && ask(first, &["CLUSTER", "NODES"]).is_ok_and(|nodes| leads(&nodes))
+    });
+    // Another node has led the new shard, beside the one that gave slots.
+    assert!((0..fourth).any(|n| cluster.log(n).contains("shard-4: leadership goes home")));
+    let snapshots =
+        std::fs::read_dir(cluster.dir.join(fourth.to_string()).join("snapshots")).unwrap().count();
+    assert!(snapshots >= 2, "its two older shards have come as logs");
+    assert_eq!(Cache::at(&cluster.ports).count(&keys), keys.len());
+}
+
+#[test]
+fn a_node_leaves_a_cache_of_six_and_no_key_is_evicted() {
+    let flags = ["--maxmemory-policy", "allkeys-lru", "--cluster-election-timeout", "1000"];
+    let cluster = Cluster::of(6, "leaving-cache", &flags);
+    let first = cluster.ports[0];
+    is_good(first);
+    let keys = named("key", 0..4000);
+    let mut cache = Cache::at(&cluster.ports);
+    cache.write(&keys, 1000, &[]);
+    // Five nodes hold the keys at 94%, and a fourth replica beside three would take 104%.
+    let mean = cache.figures("used_memory").iter().sum::<usize>() / 6;
+    configure(&cluster.ports, &format!("maxmemory {}", mean * 100 / 78));
+    let leaving = id(cluster.ports[5]);
+    assert_eq!(cluster.ask(&["CLUSTER", "FORGET", &leaving]), "+OK");
+    until(first, "CLUSTER NODES", |nodes| !nodes.contains(&leaving));
+    assert_eq!(Cache::at(&cluster.ports[..5]).count(&keys), keys.len());
+}
+
+#[test]
+fn health_gives_the_command_that_relieves_nodes_before_they_are_full() {
+    let cluster = Cluster::of(6, "crowded", &["--maxmemory", "8mb"]);
+    let first = cluster.ports[0];
+    is_good(first);
+    let tags = (0..).map(|n| format!("{{tenant{n}}}")).filter(|tag| slot_of(tag.as_bytes()) < 2000);
+    let keys = Vec::from_iter(tags.take(4).flat_map(|tag| named(&tag, 0..26)));
+    let mut cache = Cache::at(&cluster.ports);
+    cache.write(&keys, 64_000, &[]);
+    assert!((6 * MB..7 * MB).contains(&cache.used()));
+
+    // This node is empty, and has to ask another which slots are large.
+    let advice = || said(cluster.ports[4], "CLUSTER HEALTH");
+    let advice =
+        poll::value(LIMIT, advice, |health| health.starts_with("good") && health.contains("MIGRATESLOTS"));
+    let (address, command) = advice.split_once("send this to ").unwrap().1.split_once(": ").unwrap();
+    let port = address.rsplit(':').next().unwrap().parse().unwrap();
+    assert_eq!(said(port, command), "+OK", "{advice}");
+    at_last(|| match cache.figures("used_memory") {
+        used if used.iter().all(|used| *used < 4 * MB) => Ok(()),
+        used => Err(format!("{advice}: {used:?}")),
+    });
+    is_good(first);
+    assert_eq!(cache.count(&keys), keys.len());
 }

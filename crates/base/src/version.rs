@@ -278,6 +278,13 @@ pub const ABANDONED_SHARDS: u16 = 8;
 /// The topology records whether its numbers of shards and replicas are still those of a configuration.
 pub const CONFIGURED_SHAPE: u16 = 8;
 
+// Version 8: resizing
+
+/// The planner may have one node lead both shards of a migration (`Migration::shares_leader`).
+pub const SHARED_MIGRATION_LEADERS: u16 = 8;
+/// A node can be asked which of its slots take its memory (`Report::slot_bytes`).
+pub const SLOT_WEIGHTS: u16 = 8;
+
 // Version 8: requests
 
 /// A client's request may have more than 1,048,576 arguments. Only the tools ask: nodes of any version apply such a request.

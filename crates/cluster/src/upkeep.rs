@@ -49,6 +49,12 @@ pub async fn keep_members(group: Group, identity: Arc<NodeIdentity>) {
                 step = MembershipStep::Nothing;
             }
         }
+        if matches!(step, MembershipStep::AddLearner(..)) && is_resized(&now, group.id()) {
+            group.purge_first_entry().await;
+            if !Arc::ptr_eq(&now, &topology.borrow()) {
+                step = MembershipStep::Nothing;
+            }
+        }
         if let Err(error) = perform(&group, &step, &wanted).await {
             tracing::debug!("{}: {step:?} failed: {error}", group.id());
             home.restart();
@@ -72,6 +78,13 @@ pub async fn keep_members(group: Group, identity: Arc<NodeIdentity>) {
             sleep_until(next_look).await;
         }
     }
+}
+
+/// Whether a replica moves of a shard whose slots have changed. Its log may hold the keys of slots that have gone, which would be sent in
+/// vain and take memory for a while.
+fn is_resized(topology: &Topology, group: GroupId) -> bool {
+    topology.migrations.epoch_of(group) > 0
+        && topology.shards.get(&group).is_some_and(|shard| !shard.leaving.is_empty())
 }
 
 fn next(group: &Group, home: &mut HomeWatch, wanted: &Wanted, identity: &NodeIdentity) -> MembershipStep {
@@ -98,10 +111,14 @@ pub fn wanted(topology: &Topology, group: GroupId, silent: &BTreeSet<NodeId>) ->
         }
         (_, Some(shard)) => {
             let (voting, following) = shard.copies.iter().partition::<Vec<_>, _>(|(id, _)| shard.votes(**id));
+            let leader = topology.migration_leader(group, silent);
             Wanted {
                 voters: voting.into_iter().filter_map(member).collect(),
                 learners: following.into_iter().filter_map(member).collect(),
-                home: shard.copies.get(&topology.wanted_leader(shard, silent)).copied(),
+                home: shard
+                    .copies
+                    .get(&leader.unwrap_or_else(|| topology.wanted_leader(shard, silent)))
+                    .copied(),
                 next_member,
             }
         }

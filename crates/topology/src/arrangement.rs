@@ -58,6 +58,9 @@ pub struct Arrangement {
     pub ended: BTreeSet<GroupId>,
     /// Slots that are to go to other shards.
     pub slots: Vec<Wanted>,
+    /// Whether their migrations [share leaders](crate::migrations::Migration::shares_leader). Since [`version::SHARED_MIGRATION_LEADERS`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub shares_leaders: bool,
     /// When this was decided.
     pub now: Millis,
 }
@@ -92,7 +95,7 @@ impl Topology {
     }
 
     pub(super) fn arrange(&mut self, index: u64, arrangement: &Arrangement) -> bool {
-        let Arrangement { since, shards, ended, slots, now } = arrangement;
+        let Arrangement { since, shards, ended, slots, shares_leaders, now } = arrangement;
         let is_known = |place: &Placement| {
             let mut all = place.copies.iter().chain(&place.following);
             place.copies.contains(&place.home)
@@ -106,7 +109,11 @@ impl Topology {
         shards.iter().for_each(|(group, place)| self.place(index, *group, place));
         ended.iter().for_each(|group| drop(self.shards.remove(group)));
         let is_shard = |shard| self.shards.contains_key(&shard);
+        let earlier = self.migrations.open.len();
         let moves = self.migrations.begin(slots, &self.slots, is_shard, (*now, true));
+        for begun in self.migrations.open.iter_mut().skip(earlier) {
+            begun.shares_leader = *shares_leaders;
+        }
         moves || !shards.is_empty() || !ended.is_empty()
     }
 

@@ -13,12 +13,16 @@ use slotcast_base::id::{GroupId, NodeId};
 use slotcast_base::version;
 
 use crate::Topology;
+use crate::migrations::{Wanted, count};
 
 /// A full cache hovers around its limit, and may be this many percent of it.
 const FULL_PERCENT: u64 = 105;
 /// A replica counts for eviction only once it has arrived. A cache holds up to this many percent of its limit meanwhile: enough for
 /// a fourth replica beside three.
 const EXCESS_PERCENT: u64 = 135;
+
+/// A cache begins to evict just below its limit, but not below this many percent of it.
+const LOSSLESS_PERCENT: u64 = 99;
 
 /// How large the shards are, and how much the nodes take. By default everything fits.
 #[derive(Clone, Debug, Default)]
@@ -63,6 +67,8 @@ pub(crate) enum Need {
     Automatic,
     /// An operator has asked for it. A cache evicts keys for it; other nodes stay below what health calls nearly full.
     Requested,
+    /// The same, while there may be a way that evicts nothing.
+    Lossless,
     /// The merge into one shard, whose size was checked when it was asked for.
     Merge,
 }
@@ -70,6 +76,18 @@ pub(crate) enum Need {
 impl Limit {
     fn percent(self, percent: u64) -> u64 {
         part(self.bytes, percent, 100)
+    }
+
+    /// How full a node may become.
+    fn ceiling(self, need: Need) -> u64 {
+        self.percent(match (need, self.evicts) {
+            (Need::Automatic, false) => 90,
+            (Need::Requested | Need::Lossless, false) => 95,
+            (Need::Lossless, true) => LOSSLESS_PERCENT,
+            (Need::Automatic, true) | (Need::Merge, false) => 100,
+            (Need::Requested, true) => EXCESS_PERCENT,
+            (Need::Merge, true) => return u64::MAX,
+        })
     }
 }
 
@@ -92,17 +110,21 @@ impl Sizes {
         self.shards.get(&shard).copied().unwrap_or(0)
     }
 
-    /// An estimate for so many of a shard's slots: all are taken to be of one size.
-    pub(crate) fn of_slots(&self, topology: &Topology, shard: GroupId, slots: usize) -> u64 {
-        let owned = topology.slots.ranges().into_iter().filter(|range| range.shard == shard);
-        part(self.of(shard), slots as u64, owned.map(|range| u64::from(range.last - range.first) + 1).sum())
+    /// An estimate for so many of the slots that a shard has `owned`: all are taken to be of one size.
+    pub(crate) fn of_part(&self, shard: GroupId, slots: usize, owned: usize) -> u64 {
+        part(self.of(shard), slots as u64, owned as u64)
     }
 
     /// The sizes once the open migrations are done.
     pub(crate) fn migrated(&self, topology: &Topology) -> Sizes {
         let mut after = self.clone();
-        for open in topology.migrations.open.iter().filter(|_| !self.limits.is_empty()) {
-            let bytes = self.of_slots(topology, open.from, open.left(&topology.slots));
+        if self.limits.is_empty() || topology.migrations.open.is_empty() {
+            return after;
+        }
+        let owned = topology.ranges_by_shard();
+        for open in &topology.migrations.open {
+            let owned = owned.get(&open.from).map_or(0, |ranges| count(ranges));
+            let bytes = self.of_part(open.from, open.left(&topology.slots), owned);
             after.shards.insert(open.from, after.of(open.from).saturating_sub(bytes));
             after.shards.insert(open.to, after.of(open.to).saturating_add(bytes));
         }
@@ -159,6 +181,7 @@ pub(crate) enum Wait {
 pub(crate) type Waits = BTreeMap<Wait, BTreeSet<GroupId>>;
 
 /// What each node holds or is about to, and what has found no room.
+#[derive(Clone)]
 pub(crate) struct Capacity {
     sizes: Sizes,
     held: BTreeMap<NodeId, BTreeSet<GroupId>>,
@@ -185,6 +208,22 @@ impl Capacity {
         self.held.get(&id).is_some_and(|held| held.contains(&shard))
     }
 
+    /// The shards that each node holds or is about to.
+    pub fn holdings(&self) -> &BTreeMap<NodeId, BTreeSet<GroupId>> {
+        &self.held
+    }
+
+    /// The bytes that a node could take beside these shards without losing a key. `None`: it has no limit.
+    pub fn lossless_room(&self, id: NodeId, shards: &BTreeSet<GroupId>) -> Option<u64> {
+        Some(self.sizes.limits.get(&id)?.ceiling(Need::Lossless).saturating_sub(self.sizes.sum(shards)))
+    }
+
+    /// The bytes by which these shards exceed that. `None`: they fit.
+    pub fn lossless_excess(&self, id: NodeId, shards: &BTreeSet<GroupId>) -> Option<u64> {
+        let ceiling = self.sizes.limits.get(&id)?.ceiling(Need::Lossless);
+        self.sizes.sum(shards).checked_sub(ceiling).filter(|excess| *excess > 0)
+    }
+
     fn used(&self, id: NodeId) -> u64 {
         self.held.get(&id).map_or(0, |held| self.sizes.sum(held))
     }
@@ -203,16 +242,9 @@ impl Capacity {
         }
         let Some(limit) = self.sizes.limits.get(&id) else { return true };
         let used = self.used(id);
-        let percent = match (need, limit.evicts) {
-            (Need::Automatic, false) => 90,
-            (Need::Requested, false) => 95,
-            (Need::Automatic, true) | (Need::Merge, false) => 100,
-            // One excess at a time: the next waits until keys have been evicted for this one.
-            (Need::Requested, true) if used.max(bytes) > limit.percent(FULL_PERCENT) => return false,
-            (Need::Requested, true) => EXCESS_PERCENT,
-            (Need::Merge, true) => return true,
-        };
-        used.saturating_add(bytes) <= limit.percent(percent)
+        // One excess at a time: the next waits until keys have been evicted for this one.
+        let is_in_excess = need == Need::Requested && used.max(bytes) > limit.percent(FULL_PERCENT);
+        !is_in_excess && used.saturating_add(bytes) <= limit.ceiling(need)
     }
 
     /// Whether another node holds all that this one would, within no higher a limit. The shards keep to that limit already, so no
@@ -264,6 +296,12 @@ impl Capacity {
 
     pub fn assign(&mut self, id: NodeId, shard: GroupId) {
         self.held.entry(id).or_default().insert(shard);
+    }
+
+    pub fn wait_for_slots(&mut self, moves: &[Wanted]) {
+        for slots in moves {
+            self.wait(Wait::Slots, slots.from);
+        }
     }
 
     pub fn wait(&mut self, what: Wait, shard: GroupId) {

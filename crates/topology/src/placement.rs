@@ -20,28 +20,63 @@ use crate::arrangement::Placement;
 use crate::capacity::{Capacity, Need, Wait};
 use crate::{Topology, regions};
 
-/// The shards that are to be elsewhere, if each is to have `wanted` voters.
+/// What is to be placed.
+#[derive(Clone, Copy)]
+pub(crate) struct Goal<'a> {
+    /// Voters of each shard.
+    pub voters: usize,
+    /// Whether replicas also move only so that nodes have equally many.
+    pub evens_out: bool,
+    /// The nodes that give a replica for that, before others with as many.
+    pub givers: &'a [NodeId],
+    /// Shards that count as gone.
+    pub ending: &'a [GroupId],
+}
+
+impl Goal<'_> {
+    /// For all shards, with nodes that have equally many replicas.
+    pub fn even(voters: usize) -> Self {
+        Goal { voters, evens_out: true, givers: &[], ending: &[] }
+    }
+}
+
+/// The shards that are to be elsewhere.
 pub(crate) fn changes(
     topology: &Topology,
     silent: &BTreeSet<NodeId>,
-    wanted: usize,
+    goal: Goal<'_>,
     capacity: &mut Capacity,
 ) -> BTreeMap<GroupId, Placement> {
-    let now = BTreeMap::from_iter(topology.shards.iter().map(|(id, shard)| {
+    let lasting = topology.shards.iter().filter(|(group, _)| !goal.ending.contains(group));
+    let now = BTreeMap::from_iter(lasting.map(|(id, shard)| {
         let (copies, following) = (shard.voting().collect(), shard.following.clone());
         (*id, Placement { home: shard.home, copies, following })
     }));
     let able: BTreeSet<NodeId> = topology.at_home().filter(|id| !silent.contains(id)).collect();
-    let (quota, load, mut places) = (topology.zone_quota(wanted), Load::of(topology), now.clone());
-    let mut placer = Placer { topology, silent, able: &able, wanted, quota, load, capacity };
-    places.iter_mut().for_each(|(group, place)| placer.replace(*group, place));
-    let share = placer.even_share();
+    let quota = topology.zone_quota(goal.voters);
+    let load = Load::of(topology, goal.ending);
+    let mut placer = Placer { topology, silent, able: &able, wanted: goal.voters, quota, load, capacity };
+    let mut places = now.clone();
+    // A shard that most of the emptiest nodes hold already has the fewest of them to choose from, so it chooses first.
+    let fewest = able.iter().map(|id| placer.load.copies(*id)).min();
+    let mut in_order = Vec::from_iter(&mut places);
+    in_order.sort_by_cached_key(|(_, place)| {
+        Reverse(
+            place.copies.intersection(&able).filter(|id| Some(placer.load.copies(**id)) == fewest).count(),
+        )
+    });
+    for (group, place) in in_order {
+        placer.replace(*group, place);
+    }
+    let share = placer.even_share(places.len());
     for (group, place) in &mut places {
         while placer.spread(*group, place, share) {}
     }
-    let mut takers = able.clone();
-    while let Some(to) = takers.iter().copied().min_by_key(|id| placer.load.copies(*id)) {
-        if !placer.even_out(&mut places, to) {
+    let mut takers = if goal.evens_out { able.clone() } else { BTreeSet::new() };
+    while let Some(to) = takers.iter().copied().min_by_key(|id| placer.load.copies(*id))
+        && able.iter().any(|id| placer.load.copies(*id) >= placer.load.copies(to) + 2)
+    {
+        if !placer.even_out(&mut places, to, goal.givers) {
             takers.remove(&to);
         }
     }
@@ -58,9 +93,10 @@ pub(crate) struct Load {
 }
 
 impl Load {
-    pub fn of(topology: &Topology) -> Load {
+    /// Without the `ending` shards.
+    pub fn of(topology: &Topology, ending: &[GroupId]) -> Load {
         let mut load = Load::default();
-        for shard in topology.shards.values() {
+        for (_, shard) in topology.shards.iter().filter(|(group, _)| !ending.contains(group)) {
             shard.voting().for_each(|id| *load.copies.entry(id).or_default() += 1);
             *load.homes.entry(shard.home).or_default() += 1;
         }
@@ -205,8 +241,7 @@ impl Placer<'_> {
     }
 
     /// How many replicas each node has in the end, if all nodes answer and the zones let them have equally many.
-    fn even_share(&self) -> Option<usize> {
-        let shards = self.topology.shards.len();
+    fn even_share(&self, shards: usize) -> Option<usize> {
         let share = (shards * self.wanted).div_ceil(self.able.len().max(1));
         let zones = self.topology.by_zone(self.able.iter().copied());
         let places: usize = zones.values().map(|nodes| (nodes * share).min(shards * self.quota)).sum();
@@ -251,26 +286,40 @@ impl Placer<'_> {
     }
 
     /// Moves one voter to a node from another that has at least two more, if there is any that may move.
-    fn even_out(&mut self, places: &mut BTreeMap<GroupId, Placement>, to: NodeId) -> bool {
+    fn even_out(&mut self, places: &mut BTreeMap<GroupId, Placement>, to: NodeId, first: &[NodeId]) -> bool {
         let has_more = |id: &NodeId| self.load.copies(*id) >= self.load.copies(to) + 2;
         let givers: BTreeSet<NodeId> = self.able.iter().copied().filter(has_more).collect();
         if givers.is_empty() {
             return false;
+        }
+        // When a node leaves, the other nodes of its ending shard take its replicas, and they cannot take what they hold already. So
+        // two shards should not lie on the same nodes, nor two nodes hold the same shards.
+        let own =
+            Vec::from_iter(places.values().map(|place| &place.copies).filter(|nodes| nodes.contains(&to)));
+        let mut shared: BTreeMap<NodeId, usize> = BTreeMap::new();
+        for id in own.iter().copied().flatten() {
+            *shared.entry(*id).or_default() += 1;
         }
         let mut moves = Vec::new();
         for (group, place) in places.iter().filter(|(_, place)| !place.copies.contains(&to)) {
             let voters = |id: NodeId| self.topology.in_zone_of(id, &place.copies);
             for from in place.copies.intersection(&givers).copied() {
                 let is_within_zone = self.topology.zone(from) == self.topology.zone(to);
-                if is_within_zone || voters(to) < self.quota.max(voters(from)) {
+                // The quota is for a shard that has all its voters.
+                let quota = if place.copies.len() < self.wanted { 0 } else { self.quota };
+                if is_within_zone || voters(to) < quota.max(voters(from)) {
                     let leadership = (!self.should_lead(place, to), place.home == from);
-                    moves.push((Reverse((self.load.copies(from), from)), leadership, *group));
+                    let giver = (self.load.copies(from), first.contains(&from), from);
+                    let others = place.copies.iter().filter(|id| **id != from);
+                    let is_repeated = own.iter().any(|nodes| others.clone().all(|id| nodes.contains(id)));
+                    let overlap = (is_repeated, others.filter_map(|id| shared.get(id)).max());
+                    moves.push((Reverse(giver), (leadership, overlap), *group));
                 }
             }
         }
         moves.sort_unstable();
         let best = moves.into_iter().find(|(.., group)| self.capacity.fits(to, *group, Need::Automatic));
-        let Some((Reverse((_, from)), _, group)) = best else { return false };
+        let Some((Reverse((.., from)), _, group)) = best else { return false };
         places.entry(group).and_modify(|place| self.shift(group, place, from, to));
         true
     }

@@ -2,10 +2,11 @@
 //!
 //! [`next`] names the change that brings a topology nearer to that; none, if all is as it should be. The metadata group's
 //! leader asks it whenever something has changed, and proposes what it says; a plan that is only shown ([`plan`]) is the same
-//! function, asked about a topology in memory. It wants this, in this order:
+//! function, asked about a topology in memory. It wants this:
 //!
 //! 1. Each shard has as many copies as [`Shape`](crate::Shape) says, spread over zones and nodes (`placement`).
 //! 2. There are as many shards as wanted (`division`). A new one takes slots from those that have most; one too many gives all it has.
+//!    While their number changes, `division` also decides when a replica moves, by the end state.
 //!    "One per node" does not divide a cluster that plain clients use as [one Redis](Topology::is_one_redis).
 //! 3. A node that is to leave is forgotten when it has nothing any more.
 //!
@@ -22,14 +23,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use slotcast_base::id::{GroupId, NodeId};
 use slotcast_base::time::Millis;
-use slotcast_base::version;
 
+use crate::Topology;
 use crate::arrangement::{Arrangement, MAX_SHARDS};
 use crate::capacity::{Capacity, Reservation, Sizes, Wait, Waits};
 use crate::change::Change;
 use crate::division::Case;
 use crate::migrations::each;
-use crate::{Topology, placement};
 
 /// Steps of a plan that is shown; a longer one is cut there.
 const MAX_STEPS: usize = 2 * MAX_SHARDS;
@@ -71,22 +71,8 @@ fn decide(
     capacity: &mut Capacity,
     now: Millis,
 ) -> Option<Change> {
-    let shape = topology
-        .shape
-        .filter(|_| topology.version >= version::ARRANGEMENTS && !topology.shards.is_empty())?;
-    let mut case = Case { topology, silent, sizes, capacity, shape, staying: topology.at_home().count() };
-    if case.staying == 0 {
-        return None; // All have another region now: somebody has to promote one.
-    }
-    let since = topology.epoch;
-    let shards = placement::changes(topology, silent, shape.copies.min(case.staying), case.capacity);
-    if !shards.is_empty() {
-        return Some(Change::Arrange(Arrangement { since, shards, now, ..Arrangement::default() }));
-    }
-    let may_move_slots = topology.migrations.open.is_empty() && !sizes.is_importing;
-    let arrangement = if may_move_slots { case.divided() } else { None };
-    if let Some(arrangement) = arrangement {
-        return Some(Change::Arrange(Arrangement { since, now, ..arrangement }));
+    if let Some(arrangement) = Case::new(topology, silent, sizes, capacity)?.arrangement() {
+        return Some(Change::Arrange(Arrangement { since: topology.epoch, now, ..arrangement }));
     }
     let has_nothing = |id: &&NodeId| {
         topology.shards.values().all(|shard| shard.home != **id && shard.member_on(**id).is_none())
@@ -248,6 +234,7 @@ mod tests {
     use rand::rngs::SmallRng;
     use rand::{RngExt, SeedableRng};
     use slotcast_base::id::TransferId;
+    use slotcast_base::version;
     use slotcast_wire::slot::SLOTS;
 
     use super::*;
@@ -298,7 +285,7 @@ mod tests {
     }
 
     fn copies(topology: &Topology) -> Vec<usize> {
-        let load = Load::of(topology);
+        let load = Load::of(topology, &[]);
         topology.nodes.keys().map(|id| load.copies(*id)).collect()
     }
 
@@ -322,10 +309,14 @@ mod tests {
     fn a_fourth_node_gets_copies_and_a_shard_of_its_own_and_gives_all_back() {
         let (mut topology, nobody) = (formed(3, wish(0, 3)), BTreeSet::new());
         happens(&mut topology, &Change::Join { id: id(4), node: node(4) });
-        let next_one = next(&topology, &nobody, 1).unwrap();
-        happens(&mut topology, &next_one);
+        let new_shard = next(&topology, &nobody, 1).unwrap();
+        happens(&mut topology, &new_shard);
+        assert_eq!(next(&topology, &nobody, 1), None, "replicas wait until the slots have left them");
+        topology.settle();
+        let handover = next(&topology, &nobody, 1).unwrap();
+        happens(&mut topology, &handover);
         let leaving: usize = topology.shards.values().map(|shard| shard.leaving.len()).sum();
-        assert_eq!((copies(&topology), leaving), (vec![3, 2, 2, 2], 2));
+        assert_eq!((copies(&topology), leaving), (vec![3; 4], 2));
         topology.settle();
         arranged(&mut topology, &nobody);
         assert_eq!((copies(&topology), slots(&topology)), (vec![3; 4], vec![4096; 4]));

@@ -71,6 +71,9 @@ const BYTES_A_SECOND: usize = 8 << 20;
 const HURRY: Duration = Duration::from_secs(1);
 /// After something went wrong.
 const PAUSE: Duration = Duration::from_millis(100);
+/// A migration waits so long at most for its two shards to get [one leader](Topology::migration_leader): for a new group's first
+/// election, and a handover.
+const HANDOVER: Duration = Duration::from_secs(6);
 /// A migration that has got nowhere for so long is given up.
 const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -96,7 +99,15 @@ pub async fn migrate(cluster: &Cluster, hosted: &Hosted, config: Arc<Config>) {
         async move { encode(&desk.take(from, &body).await) }.boxed()
     };
     cluster.bus().serve(MIGRATION_SERVICE, Arc::new(answer));
-    let giver = || Giver { cluster, hosted, taker: taker.clone(), turn: 0, at_once: AT_ONCE, since: None };
+    let giver = || Giver {
+        cluster,
+        hosted,
+        taker: taker.clone(),
+        turn: 0,
+        at_once: AT_ONCE,
+        since: None,
+        handover: None,
+    };
     futures::future::join3(drive(giver()), giver().reopen_shards(), keep_reconciled(cluster, hosted)).await;
 }
 
@@ -114,7 +125,9 @@ async fn drive(mut giver: Giver<'_>) {
             }
             continue;
         };
-        if let Err(why) = giver.advance(&view, migration).await {
+        if giver.awaits_handover(&view, migration) {
+            sleep(PAUSE).await;
+        } else if let Err(why) = giver.advance(&view, migration).await {
             tracing::debug!("slots for {} are not brought over yet: {why}", migration.to);
             giver.note_failure(migration, &why).await;
             sleep(PAUSE).await;
@@ -134,6 +147,8 @@ struct Giver<'a> {
     at_once: usize,
     /// The migration that has got nowhere, and since when.
     since: Option<(u64, Instant)>,
+    /// The last migration that this node has come to, and until when that waits for a common leader.
+    handover: Option<(u64, Instant)>,
 }
 
 /// Has a worker look at what is noted of slots that leave, between two entries.
@@ -161,6 +176,24 @@ fn unpublished(giver: &Shard, topology: &Topology, migration: &Migration) -> Opt
 }
 
 impl Giver<'_> {
+    /// Whether the two shards are about to get one leader. Frozen slots and a cancellation do not wait for that.
+    fn awaits_handover(&mut self, view: &View, migration: &Migration) -> bool {
+        let Some(leader) = view.topology.migration_leader(migration.from, &view.unreachable) else {
+            return false;
+        };
+        let now = Instant::now();
+        let until =
+            self.handover.filter(|(id, _)| *id == migration.id).map_or(now + HANDOVER, |(_, until)| until);
+        self.handover = Some((migration.id, until));
+        let is_idle = |source: &Arc<Shard>| {
+            source.ownership.giving().is_none() && unpublished(source, &view.topology, migration).is_none()
+        };
+        now < until
+            && migration.state == State::Open
+            && (leader != view.me || view.leader(migration.to) != Some(leader))
+            && self.hosted.shards.load().get(&migration.from).is_some_and(is_idle)
+    }
+
     /// The next part of a migration.
     async fn advance(&mut self, view: &View, migration: &Migration) -> Result<(), String> {
         let giver =
@@ -507,7 +540,7 @@ impl Taker {
         if shard.due_shift().is_some() && !matches!(step, TransferStep::Refuse) {
             return Err(format!("the time of {} is about to be put right", shard.id));
         }
-        if !self.has_room(shard.id, id, units.len()) && !self.stays_on_its_nodes(id) {
+        if !self.has_room(shard.id, id, units.len()) {
             return Err(format!("{} has no room for them (maxmemory)", shard.id));
         }
         let limit = ANSWER + time_for(units.len());
@@ -532,18 +565,10 @@ impl Taker {
             |fill: Fill<'_>| fill.used.saturating_add(fill.measure(target).to_peer(bytes)) <= fill.limit;
         let replicas = Replicas { shards: &shards, view: Some(&view), budget: &self.hosted.budget };
         let peers = replicas.budget.peers.load();
-        (live.maxmemory == 0 || held + bytes <= live.maxmemory)
+        // A node with both shards has the keys twice only for a moment. Full nodes could otherwise never add or merge shards.
+        let has_them = migration.is_some_and(|open| open.is_arranged && shards.contains_key(&open.from));
+        (has_them || live.maxmemory == 0 || held + bytes <= live.maxmemory)
             && replicas.fills(0, &peers).filter(gains).all(fits)
-    }
-
-    /// Whether a transfer is part of an arrangement, and only to nodes that have its keys already. Those hold them twice for a moment,
-    /// [`AT_ONCE`] bytes at a time, and full nodes could otherwise never merge their shards.
-    fn stays_on_its_nodes(&self, id: TransferId) -> bool {
-        let view = self.view.load();
-        let Topology { migrations, shards, .. } = &*view.topology;
-        let migration = migrations.open.iter().find(|open| open.id == id.migration && open.is_arranged);
-        let both = migration.and_then(|migration| shards.get(&migration.from).zip(shards.get(&migration.to)));
-        both.is_some_and(|(source, target)| target.copies.keys().all(|node| source.copies.contains_key(node)))
     }
 
     #[allow(clippy::type_complexity)]

@@ -17,7 +17,8 @@ use slotcast_session::VERSION;
 use slotcast_session::context::Context;
 use slotcast_topology::Node;
 use slotcast_topology::health::impact::Impact;
-use slotcast_topology::health::report::{Known, Report};
+use slotcast_topology::health::placement::crowding::crowded_node;
+use slotcast_topology::health::report::{Known, Report, SlotBytes};
 use slotcast_topology::health::{Health, Summary, examine, examine_on_arrival};
 use slotcast_topology::view::View;
 use tokio::runtime::Handle;
@@ -25,6 +26,7 @@ use tokio::sync::{Mutex, watch};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::server::admin::health::readings::Readings;
+use crate::server::admin::health::slot_bytes::slot_bytes;
 use crate::server::admin::refusals::{Refusals, refusal_limit};
 use crate::server::admin::settings_report::SettingsReport;
 use crate::server::memory::policy::policy;
@@ -36,6 +38,8 @@ const HEALTH_SERVICE: u8 = 4;
 const PATIENCE: Duration = Duration::from_secs(1);
 /// The body of a call that asks for a [`Summary`]. Earlier releases ignore it and answer with their report, which is no summary.
 const SUMMARY: &[u8] = b"summary";
+/// The body of a call that asks for [`SlotBytes`].
+const SLOT_BYTES: &[u8] = b"slot bytes";
 /// For a summary, whose maker may have to wait for a silent node.
 const SUMMARY_PATIENCE: Duration = Duration::from_millis(1500);
 /// Scrapes share an examination for so long per node of the cluster, up to a limit.
@@ -94,6 +98,10 @@ impl Examiner {
                     // Judging a large cluster takes a while, and the bus's tasks also carry the heartbeats.
                     let summary = runtime.spawn(async move { examiner.own_summary().await });
                     return serde_json::to_vec(&summary.await.ok()).unwrap_or_default().into();
+                }
+                if body == SLOT_BYTES {
+                    let parts = runtime.spawn(async move { slot_bytes(&examiner.context).await });
+                    return serde_json::to_vec(&parts.await.ok()).unwrap_or_default().into();
                 }
                 let report = examiner.report().await;
                 // Names and numbers only: it cannot fail.
@@ -171,6 +179,7 @@ impl Examiner {
             evicts: evicts(context) && !context.is_importing(),
             imports: context.imports(),
             replica_bytes,
+            slot_bytes: Vec::new(),
             settings: Some(self.settings.make(context, &self.bus)),
         }
     }
@@ -233,7 +242,12 @@ impl Examiner {
 
     async fn examine(&self) -> Health {
         let Some(before) = self.settled_view().await else { return Health::default() };
-        let nodes = self.ask_all(&before).await;
+        let mut nodes = self.ask_all(&before).await;
+        if let Some(id) = crowded_node(&before.topology, &nodes)
+            && let Some(Known::Says(report, _)) = nodes.get_mut(&id)
+        {
+            report.slot_bytes = self.ask_for_slot_bytes(&before, id).await.unwrap_or_default();
+        }
         // What has become known while they were asked counts, unless nobody was known to ask.
         let view = self.context.view().filter(|_| !before.topology.nodes.is_empty()).unwrap_or(before);
         (self.context.is_arriving(&view) || self.context.has_just_come(&view))
@@ -252,6 +266,15 @@ impl Examiner {
         let asked = join_all(others.map(async |(id, node)| (*id, self.ask(*id, node).await)));
         let (others, report) = futures::future::join(asked, self.report()).await;
         others.into_iter().chain([(view.me, Known::Says(report, 0))]).collect()
+    }
+
+    async fn ask_for_slot_bytes(&self, view: &View, id: NodeId) -> Option<Vec<SlotBytes>> {
+        if id == view.me {
+            return Some(slot_bytes(&self.context).await);
+        }
+        let peer = Peer { node: Some(id), addr: view.topology.nodes.get(&id)?.bus };
+        let answer = self.bus.call(peer, Lane::Control, HEALTH_SERVICE, SLOT_BYTES.into(), PATIENCE).await;
+        serde_json::from_slice(&answer.ok()?).ok()
     }
 
     async fn ask(&self, id: NodeId, node: &Node) -> Known {

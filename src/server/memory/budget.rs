@@ -21,7 +21,7 @@ use slotcast_cluster::meta::reservations::{Arrival, Reservations};
 use slotcast_keyspace::reclaim::eviction::{Coldness, Policy};
 use slotcast_raft::space::budget::DiskBudget;
 use slotcast_shard::Shard;
-use slotcast_topology::migrations::State;
+use slotcast_topology::migrations::{Migration, State};
 use slotcast_topology::view::View;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -250,12 +250,25 @@ impl<'a> Replicas<'a> {
         let of_peer = move |Peer { report: peer, pressure }: &'a Peer| {
             let bytes = |(id, replica): (&GroupId, &Replica)| {
                 let here = self.sizes(*id).filter(|_| replica.measure != Measure::Reported);
+                let here = here.filter(|shard| !self.outruns_source(shard, peer));
                 here.map_or(replica.bytes, |shard| replica.measure.to_peer(self.counted(shard, Some(peer))))
             };
             let used = peer.shards.iter().map(bytes).fold(0, u64::saturating_add);
             Fill { limit: self.limit_of(peer), used, peer: Some(peer), pressure }
         };
         own.into_iter().chain(peers.iter().map(of_peer))
+    }
+
+    /// Whether a shard here is getting slots out of one that only the peer has, or just has got some. The peer's last report may still
+    /// count them in the source, so it has to tell the sizes of both.
+    fn outruns_source(self, target: &Shard, peer: &Report) -> bool {
+        let Some(migrations) = self.view.map(|view| &view.topology.migrations) else { return false };
+        let is_recent =
+            |over: &&Migration| target.stamp.applied().millis() < over.changed.saturating_add(REPORTS_FOLLOW);
+        let mut moving = migrations.open.iter().chain(migrations.over.iter().rev().take_while(is_recent));
+        moving.any(|it| {
+            it.to == target.id && peer.shards.contains_key(&it.from) && self.sizes(it.from).is_none()
+        })
     }
 
     /// Whether any of them has an open or broken import.
@@ -383,10 +396,14 @@ pub fn shares<K: Copy + Ord>(keyspaces: &[(K, &Coldness)]) -> BTreeMap<K, f64> {
 
 #[cfg(test)]
 mod tests {
+    use slotcast_base::id::NodeId;
     use slotcast_base::time::Clock;
     use slotcast_keyspace::effect::Nobody;
     use slotcast_keyspace::locked::{Deadline, Needs};
     use slotcast_keyspace::reclaim::eviction::First;
+    use slotcast_topology::Topology;
+    use slotcast_topology::migrations::Wanted;
+    use slotcast_topology::slot_map::SlotMap;
 
     use super::*;
 
@@ -444,6 +461,28 @@ mod tests {
         let fills = Replicas { shards: &shards, view: None, budget }.fills(5, &peers);
         let fills: Vec<_> = fills.map(|fill| (fill.limit, fill.used, fill.holds(GroupId(1)))).collect();
         assert_eq!(fills, [(5, 2 * each, true), (9, each + 2 * 7000, false)]);
+    }
+
+    #[test]
+    fn slots_that_move_between_two_replicas_of_a_peer_count_once() {
+        let [source, target] = [1, 2].map(GroupId);
+        let shard = Arc::new(Shard::new(target, Arc::new(Nobody), Clock::System, 1));
+        shard.history.begin(7);
+        shard.lock(&Needs::Slot(0), 1).put_bytes(b"", b"v", Deadline::Never);
+        let mut topology = Topology { slots: SlotMap::even(&[source]), ..Topology::default() };
+        let wanted = [Wanted { slots: vec![(0, 0)], from: source, to: target }];
+        assert!(topology.migrations.begin(&wanted, &topology.slots, |_| true, (0, true)));
+        let held =
+            [(source, 7000), (target, 0)].map(|(id, bytes)| (id, Replica { bytes, ..Replica::default() }));
+        let report = Report { limit: 9, shards: held.into(), ..Report::default() };
+        let peers = [Peer { report, pressure: Arc::default() }];
+        let view = View::new(NodeId::from_bytes([1; 20]), topology.into());
+        let replicas = Replicas {
+            shards: &BTreeMap::from([(target, shard)]),
+            view: Some(&view),
+            budget: &Budget::default(),
+        };
+        assert_eq!(replicas.fills(0, &peers).next().unwrap().used, 7000);
     }
 
     #[test]

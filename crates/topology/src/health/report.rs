@@ -43,6 +43,9 @@ pub struct Report {
     pub evicts: bool,
     /// Since version 6: what the keys of each of its replicas take.
     pub replica_bytes: BTreeMap<GroupId, u64>,
+    /// Since version 8, and only if it was asked for them: what the slots of its replicas take, by estimate.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub slot_bytes: Vec<SlotBytes>,
     /// Since version 6: how many of their slots the shards that it leads refuse.
     pub refused_slots: BTreeMap<GroupId, usize>,
     /// Since version 6: the nodes that it does not reach.
@@ -52,6 +55,17 @@ pub struct Report {
     pub imports: Imports,
     /// What the troubles and remarks of its standing mean for clients.
     pub impacts: Impacts,
+}
+
+/// Consecutive slots of one shard, and what their keys take.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SlotBytes {
+    /// First slot.
+    pub first: u16,
+    /// Last slot, included.
+    pub last: u16,
+    /// Their bytes.
+    pub bytes: u64,
 }
 
 /// A node's part in its cluster.

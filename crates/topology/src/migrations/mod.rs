@@ -4,6 +4,7 @@
 //! what its log says of transfers is in order. One that gets nowhere holds up no others. A migration goes in parts; of each the two shards' own logs decide, and the topology
 //! follows with [`Change::Migrated`](crate::change::Change). How slots are brought over is not known here.
 
+mod leaders;
 pub mod survey;
 
 use std::collections::BTreeMap;
@@ -58,6 +59,9 @@ pub struct Migration {
     /// Whether it is part of an arrangement; then it is tried again if it fails.
     #[serde(default)]
     pub is_arranged: bool,
+    /// Whether [one node](crate::Topology::migration_leader) should lead both shards meanwhile.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub shares_leader: bool,
     /// When something last came of it.
     pub changed: Millis,
     /// How it stands.
@@ -107,6 +111,23 @@ struct Changed {
 /// Each slot of some ranges.
 pub fn each(ranges: &[(u16, u16)]) -> impl Iterator<Item = u16> {
     ranges.iter().flat_map(|(first, last)| *first..=*last)
+}
+
+/// How many slots some ranges have.
+pub fn count(ranges: &[(u16, u16)]) -> usize {
+    ranges.iter().map(|(first, last)| (*first..=*last).len()).sum()
+}
+
+/// Ascending ranges, with those that touch made one.
+pub(crate) fn joined(ranges: impl IntoIterator<Item = (u16, u16)>) -> Ranges {
+    let mut joined = Ranges::new();
+    for (first, last) in ranges {
+        match joined.last_mut() {
+            Some((_, end)) if end.checked_add(1) == Some(first) => *end = last,
+            _ => joined.push((first, last)),
+        }
+    }
+    joined
 }
 
 /// Whether a slot lies in some ranges.
@@ -251,8 +272,17 @@ impl Migrations {
         }
         for Wanted { slots, from, to } in wanted.iter().cloned() {
             self.last += 1;
-            let (id, state) = (self.last, State::Open);
-            self.open.push(Migration { id, slots, from, to, asked: now, is_arranged, changed: now, state });
+            self.open.push(Migration {
+                id: self.last,
+                slots,
+                from,
+                to,
+                asked: now,
+                is_arranged,
+                shares_leader: false,
+                changed: now,
+                state: State::Open,
+            });
         }
         true
     }

@@ -6,4 +6,5 @@ pub mod connections;
 pub mod findings;
 pub mod readings;
 mod single;
+pub(crate) mod slot_bytes;
 pub mod verdict;

@@ -1,7 +1,9 @@
-//! Findings about where the replicas are: zones that a group depends on, and replicas that wait for room.
+//! Findings about where the replicas are: zones that a group depends on, replicas that wait for room, and crowded nodes.
 //!
 //! What the planner is going to mend is `degraded`, so waiting for `good` is enough. What it cannot mend is a remark: the remedy
 //! often takes a rolling restart, which waits for `good`.
+
+pub mod crowding;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -70,6 +72,7 @@ impl Case<'_> {
         let mut found = self.critical_zones(&forecast.topology, &silent);
         found.extend(forecast.waits.iter().map(|(wait, shards)| waiting(*wait, shards, &forecast)));
         found.extend(self.too_small(&forecast).filter(|_| is_final).map(|sentence| (State::Good, sentence)));
+        found.extend(self.crowding(&sizes).map(|sentence| (State::Good, sentence)));
         found
     }
 

@@ -1,0 +1,285 @@
+//! Shards that end: which ones, and where their slots go.
+//!
+//! The replicas of an ending shard stay where they are, also on a node that leaves. The other shards are placed as if it were gone
+//! already. That is the end state, and each step towards it is taken as soon as it costs no key.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use slotcast_base::id::{GroupId, NodeId};
+use slotcast_wire::slot::SLOTS;
+
+use crate::arrangement::{Arrangement, Placement};
+use crate::capacity::{Capacity, Need, Sizes};
+use crate::division::{Case, Resize, placing, shares, split_off};
+use crate::migrations::{State, Wanted};
+use crate::placement::Goal;
+use crate::{Shard, placement};
+
+/// Where room is short, an ending shard's slots are dealt out in so many portions. Each may become a migration.
+const PORTIONS: usize = 128;
+/// A shard keeps this percentage of the equal part when it gives slots to make room: four such shards take less than three others.
+const LIGHTEST_PERCENT: usize = 70;
+
+/// The shards that are elsewhere in the end state.
+type Moves = BTreeMap<GroupId, Placement>;
+
+impl Case<'_> {
+    /// The shards that are too many, in the order in which they end.
+    pub(super) fn ending(&self) -> Vec<GroupId> {
+        let shards = &self.topology.shards;
+        let mut ending = Vec::from_iter(self.drained());
+        let mut homes: BTreeMap<NodeId, usize> = BTreeMap::new();
+        for (_, shard) in shards.iter().filter(|(group, _)| !ending.contains(group)) {
+            *homes.entry(shard.home).or_default() += 1;
+        }
+        let mut left = Vec::from_iter(shards.iter().filter(|(group, _)| !ending.contains(group)).map(
+            |(group, shard)| {
+                (*group, shard.home, self.slots(*group), !self.topology.removed.contains(&shard.home))
+            },
+        ));
+        while left.len() > self.wanted_shards {
+            let next = (0..left.len()).min_by_key(|at| {
+                let (group, home, slots, is_staying) = left[*at];
+                // Rather than the only one of its home: each node is to lead something.
+                (slots > 0, is_staying, homes.get(&home) == Some(&1), slots, Reverse(group))
+            });
+            let Some(next) = next else { break };
+            let (group, home, ..) = left.swap_remove(next);
+            homes.entry(home).and_modify(|count| *count -= 1);
+            ending.push(group);
+        }
+        ending
+    }
+
+    /// A shard that was one too many and has given away half or more of its slots. If it is none too many by now, it ends all the same
+    /// and a new one takes its place: nothing else would give it slots again. One that somebody has emptied by hand stays as it is.
+    fn drained(&self) -> Option<GroupId> {
+        let mut by_size =
+            Vec::from_iter(self.topology.shards.keys().map(|group| (self.slots(*group), *group)));
+        by_size.sort_unstable();
+        let was_giving = |group: GroupId| {
+            let last =
+                self.topology.migrations.over.iter().rfind(|over| over.from == group || over.to == group);
+            last.is_some_and(|over| over.from == group && over.is_arranged && over.state == State::Done)
+        };
+        let second = by_size.get(1)?.0;
+        let small = by_size.into_iter().take_while(|(slots, _)| 2 * slots <= second);
+        small.map(|(_, group)| group).find(|group| was_giving(*group))
+    }
+
+    /// The next step towards the end state. `None`: there is none that the ordinary placement of replicas should wait for.
+    pub(super) fn shrink(&mut self, ending: &[GroupId]) -> Option<Resize> {
+        let mut shards = self.topology.shards.values();
+        let is_leaving = |shard: &Shard| shard.voting().any(|id| self.topology.removed.contains(&id));
+        if ending.is_empty() && !shards.clone().any(is_leaving) || !shards.all(|shard| self.is_sound(shard)) {
+            return None;
+        }
+        let goal = Goal { ending, ..Goal::even(self.wanted_voters) };
+        let unlimited = &mut Capacity::new(self.topology, &Sizes::default());
+        let moves = placement::changes(self.topology, self.silent, goal, unlimited);
+        let is_reachable = self
+            .at_the_end(ending, &moves)
+            .iter()
+            .all(|(id, held)| self.is_away(*id) || self.capacity.lossless_excess(*id, held).is_none());
+        // A move that only makes room is of use once the shards have their last sizes, and if all else fits then.
+        let early = self.lossless(&moves, ending.is_empty() && is_reachable);
+        if !early.is_empty() && (is_reachable || !ending.is_empty()) {
+            return Some(Resize::Step(placing(early)));
+        }
+        if ending.is_empty() {
+            if self.topology.migrations.open.iter().any(|open| open.is_arranged) {
+                return Some(Resize::Pending);
+            }
+            if is_reachable {
+                return (!moves.is_empty() && !self.is_settled()).then_some(Resize::Pending);
+            }
+            return self
+                .lighten(&moves)
+                .map(|step| if self.is_settled() { Resize::Step(step) } else { Resize::Pending });
+        }
+        if self.sizes.is_importing {
+            return None;
+        }
+        if !self.may_move_slots() || !self.is_settled() {
+            return Some(Resize::Pending);
+        }
+        self.one_less(ending, &moves).map(Resize::Step)
+    }
+
+    /// Moves slots out of a shard of a node that is to have one replica more than others of its zone, and lacks the room for that. They go
+    /// only to shards of no such node, so none comes back.
+    fn lighten(&mut self, moves: &Moves) -> Option<Arrangement> {
+        if self.shape.shards != 0 || !self.may_move_slots() {
+            return None;
+        }
+        let held = self.at_the_end(&[], moves);
+        let has_more = |(id, shards): &(&NodeId, &BTreeSet<GroupId>)| {
+            let mut peers =
+                held.iter().filter(|(other, _)| self.topology.zone(**other) == self.topology.zone(**id));
+            shards.len() > self.wanted_voters && peers.any(|(_, theirs)| theirs.len() < shards.len())
+        };
+        let loaded = BTreeMap::from_iter(held.iter().filter(has_more));
+        let (excess, from) = loaded.iter().find_map(|(id, shards)| {
+            let excess = self.capacity.lossless_excess(**id, shards)?;
+            Some((excess, shards.iter().copied().max_by_key(|shard| self.slots(*shard))?))
+        })?;
+        let spare = self.slots(from).checked_sub(SLOTS / self.wanted_shards * LIGHTEST_PERCENT / 100)?;
+        let slots = (1..=spare).find(|slots| *slots == spare || self.bytes(from, *slots) > excess)?;
+        let targets = self
+            .topology
+            .shards
+            .keys()
+            .copied()
+            .filter(|shard| loaded.values().all(|held| !held.contains(shard)));
+        let taken = self.by_room(from, slots, targets, Rooms::new(self, from, &held))?;
+        self.dealt(from, taken)
+    }
+
+    /// The shards of each node in the end state.
+    fn at_the_end(&self, ending: &[GroupId], moves: &Moves) -> BTreeMap<NodeId, BTreeSet<GroupId>> {
+        let mut held: BTreeMap<NodeId, BTreeSet<GroupId>> = BTreeMap::new();
+        for (group, shard) in self.topology.shards.iter().filter(|(group, _)| !ending.contains(group)) {
+            let nodes = match moves.get(group) {
+                Some(place) => &place.copies | &place.following,
+                None => shard.copies.keys().copied().collect(),
+            };
+            for id in nodes {
+                held.entry(id).or_default().insert(*group);
+            }
+        }
+        held
+    }
+
+    /// Whether a shard works, and lacks nothing but a replacement for some voters.
+    fn is_sound(&self, shard: &Shard) -> bool {
+        let answers = |id: &NodeId| !self.silent.contains(id) && !self.sizes.unknown_nodes.contains(id);
+        let voters = shard.voting().count();
+        voters >= self.wanted_voters
+            && 2 * shard.voting().filter(answers).count() > voters
+            && shard.voting().all(|id| self.topology.is_at_home(id))
+    }
+
+    /// The moves for which there is room now: `all` of them, or those that relieve a leaving or silent node.
+    fn lossless(&self, moves: &Moves, all: bool) -> Moves {
+        let is_to_go = |id: &NodeId| self.silent.contains(id) || self.topology.removed.contains(id);
+        let mut capacity = self.capacity.clone();
+        let mut possible = Moves::new();
+        for (group, place) in moves {
+            let before =
+                self.topology.shards.get(group).map_or(0, |shard| shard.voting().filter(is_to_go).count());
+            let nodes = || place.copies.iter().chain(&place.following);
+            if (all || place.copies.iter().copied().filter(is_to_go).count() < before)
+                && nodes().all(|id| capacity.fits(*id, *group, Need::Lossless))
+            {
+                for id in nodes() {
+                    capacity.assign(*id, *group);
+                }
+                possible.insert(*group, place.clone());
+            }
+        }
+        possible
+    }
+
+    /// The first of the `ending` shards gives slots away, or ends if it has none.
+    pub(super) fn one_less(&mut self, ending: &[GroupId], moves: &Moves) -> Option<Arrangement> {
+        let from = *ending.first()?;
+        let slots = self.slots(from);
+        if slots == 0 {
+            return Some(Arrangement { ended: BTreeSet::from([from]), ..Arrangement::default() });
+        }
+        let mut candidates = self.candidates(&self.topology.shards.get(&from)?.voting().collect());
+        candidates.retain(|candidate| !ending.contains(&candidate.shard));
+        let even = shares::taken(candidates.clone(), SLOTS.div_ceil(candidates.len().max(1)), slots);
+        let rooms = Rooms::new(self, from, &self.at_the_end(ending, moves));
+        let lossless =
+            match rooms.clone().hold(even.iter().map(|(to, slots)| (*to, self.bytes(from, *slots)))) {
+                true => Some(even.clone()),
+                false => self.by_room(from, slots, candidates.iter().map(|candidate| candidate.shard), rooms),
+            };
+        let taken = lossless.map_or(even, |taken| first_stage(taken, moves));
+        self.dealt(from, taken)
+    }
+
+    /// Moves so many of a shard's slots to each of some others.
+    fn dealt(&mut self, from: GroupId, taken: Vec<(GroupId, usize)>) -> Option<Arrangement> {
+        let mut owned = self.owned.get(&from)?.clone();
+        let wanted =
+            taken.into_iter().map(|(to, slots)| Wanted { slots: split_off(&mut owned, slots), from, to });
+        self.if_room(wanted.collect())
+    }
+
+    /// Deals so many of a shard's slots out to the `targets` whose nodes have most room. `None`: they do not fit.
+    fn by_room(
+        &self,
+        from: GroupId,
+        mut left: usize,
+        targets: impl Iterator<Item = GroupId>,
+        mut rooms: Rooms,
+    ) -> Option<Vec<(GroupId, usize)>> {
+        let mut taken = Vec::from_iter(targets.map(|shard| (shard, 0)));
+        let portion = left.div_ceil(PORTIONS);
+        while left > 0 {
+            let slots = portion.min(left);
+            let (to, count) = taken.iter_mut().max_by_key(|(to, count)| (rooms.of(*to), Reverse(*count)))?;
+            if !rooms.hold([(*to, self.bytes(from, slots))]) {
+                return None;
+            }
+            *count += slots;
+            left -= slots;
+        }
+        taken.retain(|(_, count)| *count > 0);
+        Some(taken)
+    }
+}
+
+/// Shards whose replicas have yet to move get their slots last, and one by one: what goes before may make room for those replicas.
+fn first_stage(taken: Vec<(GroupId, usize)>, moves: &Moves) -> Vec<(GroupId, usize)> {
+    let (mut moving, placed): (Vec<_>, Vec<_>) =
+        taken.into_iter().partition(|(to, _)| moves.contains_key(to));
+    moving.truncate(1);
+    if placed.is_empty() { moving } else { placed }
+}
+
+/// The bytes that nodes can take without losing a key: each node once as it is now, and once as it is in the end state.
+#[derive(Clone, Default)]
+struct Rooms {
+    free: Vec<u64>,
+    /// Which of those a shard's growth takes from.
+    used_by: BTreeMap<GroupId, Vec<usize>>,
+}
+
+impl Rooms {
+    /// For slots that come `from` a shard.
+    fn new(case: &Case<'_>, from: GroupId, at_the_end: &BTreeMap<NodeId, BTreeSet<GroupId>>) -> Rooms {
+        // A node of that shard has them already.
+        let now = case.capacity.holdings().iter().filter(|(_, held)| !held.contains(&from));
+        let mut rooms = Rooms::default();
+        for (id, held) in now.chain(at_the_end).filter(|(id, _)| !case.is_away(**id)) {
+            let Some(free) = case.capacity.lossless_room(*id, held) else { continue };
+            for shard in held {
+                rooms.used_by.entry(*shard).or_default().push(rooms.free.len());
+            }
+            rooms.free.push(free);
+        }
+        rooms
+    }
+
+    /// How far a shard can grow.
+    fn of(&self, shard: GroupId) -> u64 {
+        self.used_by.get(&shard).into_iter().flatten().map(|at| self.free[*at]).min().unwrap_or(u64::MAX)
+    }
+
+    /// Lets shards grow by so many bytes; whether all could.
+    fn hold(&mut self, growth: impl IntoIterator<Item = (GroupId, u64)>) -> bool {
+        for (shard, bytes) in growth {
+            if self.of(shard) < bytes {
+                return false;
+            }
+            for at in self.used_by.get(&shard).into_iter().flatten() {
+                self.free[*at] -= bytes;
+            }
+        }
+        true
+    }
+}
