@@ -174,7 +174,7 @@ fn sharded_messages_and_notifications_travel_only_while_somebody_listens() {
 
 #[test]
 fn before_all_nodes_announce_their_topics_each_is_sent_everything() {
-    let (cluster, received) = with_a_spare_node("pubsub-older", Some(version::MANY_ARGUMENTS - 1));
+    let (cluster, received) = with_a_spare_node("pubsub-older", Some(version::LISTENER_TOPICS - 1));
     assert_eq!(travels(&cluster, &received), [true, true]);
 }
 

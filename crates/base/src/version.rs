@@ -285,6 +285,11 @@ pub const SHARED_MIGRATION_LEADERS: u16 = 8;
 /// A node can be asked which of its slots take its memory (`Report::slot_bytes`).
 pub const SLOT_WEIGHTS: u16 = 8;
 
+// Version 8: Pub/Sub
+
+/// Nodes poll each other for the topics that their clients listen to, and send sharded messages and notifications only there.
+pub const LISTENER_TOPICS: u16 = 8;
+
 // Version 8: requests
 
 /// A client's request may have more than 1,048,576 arguments. Only the tools ask: nodes of any version apply such a request.

@@ -130,7 +130,7 @@ impl Announcer {
 
     /// Has subscriptions wait for the first poll of each member that `may_poll`.
     fn expect(&mut self, view: &View, may_poll: impl Fn(NodeId) -> bool) {
-        if view.topology.version < version::MANY_ARGUMENTS {
+        if view.topology.version < version::LISTENER_TOPICS {
             return;
         }
         for id in view.topology.nodes.keys().filter(|id| **id != view.me) {
@@ -310,7 +310,7 @@ mod tests {
         let member = |id| (id, slotcast_topology::Node::new("h", 1, ([127, 0, 0, 1], 1).into()));
         let nodes = [answering, dead, me].map(member).into();
         let topology =
-            slotcast_topology::Topology { nodes, version: version::MANY_ARGUMENTS, ..Default::default() };
+            slotcast_topology::Topology { nodes, version: version::LISTENER_TOPICS, ..Default::default() };
         node.announcer.expect(&View::new(me, topology.into()), |id| id != dead);
         let generation = node.subscribe(b"a");
         assert!(!node.acknowledges(generation));

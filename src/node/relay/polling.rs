@@ -34,7 +34,7 @@ pub async fn follow(
     loop {
         changes.mark_unchanged();
         let view = view.load_full();
-        let has_topics = view.topology.version >= version::MANY_ARGUMENTS;
+        let has_topics = view.topology.version >= version::LISTENER_TOPICS;
         peers.retain(|id, _| has_topics && view.topology.nodes.contains_key(id));
         for (id, node) in view.topology.nodes.iter().filter(|(id, _)| has_topics && **id != view.me) {
             let peer = (!view.unreachable.contains(id)).then_some(Peer { node: Some(*id), addr: node.bus });

@@ -8,7 +8,7 @@ use slotcast_base::codec::{Malformed, put_short, read_short, take};
 use slotcast_base::time::Millis;
 use slotcast_session::pubsub::topics::{Topic, Topics};
 
-/// The bus's service for polls, since [`slotcast_base::version::MANY_ARGUMENTS`].
+/// The bus's service for polls, since [`slotcast_base::version::LISTENER_TOPICS`].
 pub const TOPICS_SERVICE: u8 = 32;
 
 /// Names one state of a node's topics.

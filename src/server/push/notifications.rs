@@ -172,7 +172,7 @@ impl Notifications {
 
     /// The shard whose replicas need not be sent its events, because they find them in their logs. They find no misses there.
     fn except(&self, shard: GroupId, are_misses: bool) -> Option<GroupId> {
-        let has_topics = |view: &Arc<ArcSwap<View>>| view.load().topology.version >= version::MANY_ARGUMENTS;
+        let has_topics = |view: &Arc<ArcSwap<View>>| view.load().topology.version >= version::LISTENER_TOPICS;
         (!are_misses || !self.view.get().is_some_and(has_topics)).then_some(shard)
     }
 

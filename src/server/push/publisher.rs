@@ -166,7 +166,7 @@ impl To {
             To::Slot(slot) => {
                 // A subscriber stays where it is when the slot or the replica moves away.
                 let may_have_stayed = announced
-                    .map_or(topology.version >= version::MANY_ARGUMENTS, |announced| {
+                    .map_or(topology.version >= version::LISTENER_TOPICS, |announced| {
                         announced.names(Topic::slot(slot))
                     });
                 let takes_subscribers =
