@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use slotcast_base::id::{MemberId, NodeId};
+use slotcast_base::id::{MAX_NODES, MemberId, NodeId};
 use slotcast_base::version;
 use slotcast_topology::change::Change;
 use slotcast_topology::{Node, Topology};
@@ -55,6 +55,12 @@ pub fn decide(me: &Hello, seeds: &[Seed]) -> Decision {
         .collect();
     if !members.is_empty() {
         return Decision::Join(members);
+    }
+    if seeds.len() > MAX_NODES {
+        return Decision::Wait(format!(
+            "{} nodes are named, and a cluster has at most {MAX_NODES}",
+            seeds.len()
+        ));
     }
     let is_me = |seed: &Seed| seed.answer.as_ref().is_ok_and(|hello| hello.id == me.id);
     let silent: Vec<String> = seeds
@@ -254,6 +260,9 @@ fn place(
             old.short(),
             replace_after.as_secs()
         )),
+        None if topology.nodes.len() >= MAX_NODES => Err(format!(
+            "the cluster has {MAX_NODES} nodes, which is the most that it can have: remove one first"
+        )),
         None => Ok(join),
     }
 }
@@ -292,6 +301,37 @@ mod tests {
             Decision::Wait(why) => why,
             other => panic!("{other:?}"),
         }
+    }
+
+    #[test]
+    fn a_node_past_the_limit_neither_forms_nor_joins_but_may_replace_another() {
+        let hello = |n: usize| {
+            let mut id = [0; 20];
+            id[..8].copy_from_slice(&(n as u64).to_le_bytes());
+            let node = Node::new("h", n as u16 + 1, ([127, 0, 0, 1], n as u16 + 10_001).into());
+            Hello { id: NodeId::from_bytes(id), node, ..says(1, Phase::Empty) }
+        };
+        let all = Vec::from_iter((0..=MAX_NODES).map(hello));
+        let seed = |hello: &Hello| Seed { name: hello.node.client_address(), answer: Ok(hello.clone()) };
+        let seeds = Vec::from_iter(all.iter().map(seed));
+        assert!(matches!(decide(&all[0], &seeds[..MAX_NODES]), Decision::Form(_)));
+        assert!(matches!(decide(&all[0], &seeds), Decision::Wait(why) if why.contains("at most 256")));
+
+        let mut topology = Topology::default();
+        topology.apply(1, &plan(&all[..MAX_NODES], 1, 3, CLUSTER, 0).change());
+        let last = &all[MAX_NODES];
+        let applicant = Applicant {
+            id: last.id,
+            node: &last.node,
+            at_its_address: Ok(last.clone()),
+            at_known_address: None,
+        };
+        let admit = |gone: Option<NodeId>| {
+            let find = |id| if Some(id) == gone { Err(PATIENCE) } else { Ok(topology.nodes[&id].bus) };
+            admit(&topology, &applicant, find, PATIENCE)
+        };
+        assert!(admit(None).unwrap_err().contains("has 256 nodes"));
+        assert!(matches!(admit(Some(all[7].id)), Ok(Change::Replace { .. })));
     }
 
     #[test]
