@@ -87,6 +87,13 @@ fn is_master(server: &Server, view: &View) -> bool {
         && view.topology.epoch >= server.context.observations.replaced_in.load(Relaxed)
 }
 
+/// Whether the nodes out of reach may be naming a master of their own: this one is cut off, or they are half of all and have a shard.
+fn may_have_rival(view: &View) -> bool {
+    let topology = &view.topology;
+    let is_half = 2 * view.unreachable.difference(&view.stopping).count() >= topology.nodes.len();
+    view.is_cut_off() || is_half && !topology.shards.keys().all(|shard| view.reaches_quorum(*shard))
+}
+
 /// Asks for a node's opinion, and notes if that has another master.
 async fn opinion_of(server: &Server, bus: &Bus, node: NodeId) -> Option<Opinion> {
     let opinion = opinions::ask(server, bus, node).await?;
@@ -151,7 +158,7 @@ async fn was_cut_off(server: &Server, bus: &Bus, view: &View, refusal: &Refusal)
         refusal.has_missed_too(opinion.map(|opinion| opinion.reached_for)).then_some(*node)
     });
     let unreachable = join_all(missing).await.into_iter().flatten().collect();
-    View { unreachable, ..view.clone() }.is_cut_off()
+    may_have_rival(&View { unreachable, ..view.clone() })
 }
 
 /// What is known when a leader has refused the writes of a present or recent master.
@@ -241,7 +248,7 @@ impl Watch {
         let is_exposed =
             self.awake < self.master_until.min(self.hindered_until) && !view.stopping.contains(&view.me);
         let since = self.cut_since.unwrap_or(self.awake.saturating_sub(LEASE));
-        self.cut_since = (is_exposed && view.is_cut_off()).then_some(since);
+        self.cut_since = (is_exposed && may_have_rival(&view)).then_some(since);
         server.fence.renew(self.awake + LEASE, if is_exposed { view.unreachable.len() } else { 0 });
         self.as_master = is_exposed.then_some(view);
     }

@@ -323,6 +323,7 @@ impl Rooms {
             saves: Saves::new(clock.now()),
             rewrites: Saves::new(clock.now()),
             import_watch: Default::default(),
+            listings: Default::default(),
             observations: Default::default(),
             keyspaces: hosted.keyspaces.clone(),
             groups: hosted.groups.clone(),

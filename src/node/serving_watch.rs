@@ -30,7 +30,7 @@ const MARGIN: Duration = Duration::from_secs(1);
 /// No failover keeps a leader without a majority for so long.
 const OVERDUE: Duration = Duration::from_secs(3);
 
-/// The other nodes are told of a shard that has been lacking for so long, and so hear nothing of an ordinary failover.
+/// The other nodes are told of what has been lacking for so long, and so hear nothing of an ordinary failover.
 const NEWSWORTHY: Duration = Duration::from_secs(1);
 
 /// For how long something has been true of each shard without a break.
@@ -58,6 +58,10 @@ struct Watch {
     /// How much of the time to meet the other nodes is used up.
     meeting: Duration,
     without_majority_since: BTreeMap<GroupId, Instant>,
+    /// For so long yet, the other nodes may still be coming out of the same outage.
+    recovering: Duration,
+    /// With `cluster-require-full-coverage yes` and no standalone port, a better node would change nothing but the probe.
+    ignores_better_nodes: bool,
     lacking: Spells,
     /// Counted for each shard, so that failovers which follow each other do not add up.
     better_elsewhere: Spells,
@@ -80,7 +84,7 @@ impl Watch {
         self.lasted = seen.map_or(Duration::ZERO, |_| self.lasted + passed);
         self.lacking.look(topology.shards.keys().copied().filter(|shard| view.lacks(*shard)), passed);
         self.better_elsewhere.look(view.served_better_elsewhere(), passed);
-        let is_outdone = !self.better_elsewhere.reaching(grace).is_empty();
+        let is_outdone = !self.ignores_better_nodes && !self.better_elsewhere.reaching(grace).is_empty();
         let is_here =
             |shard: &Shard| shard.copies.contains_key(&view.me) || shard.leaving.contains_key(&view.me);
         match self.was_to_stay {
@@ -95,14 +99,18 @@ impl Watch {
     }
 
     /// What to tell the other nodes after a look that has found this `outage`.
-    fn offer(&self, outage: Option<Outage>, grace: Duration) -> Offer {
+    fn offer(&mut self, view: &View, outage: Option<Outage>, is_behind: bool, passed: Duration) -> Offer {
+        let is_out = matches!(outage, Some(Outage::CutOff | Outage::Leaderless));
+        // Early, so that its leaderships have gone before other nodes send their clients away for lack of them.
+        if is_out || self.lasted >= NEWSWORTHY && view.is_cut_off() {
+            self.recovering = NEWSWORTHY;
+            return Offer::Nothing;
+        }
+        self.recovering = self.recovering.saturating_sub(passed);
         match outage {
-            None => Offer::AllBut(self.lacking.reaching(NEWSWORTHY)),
-            // After an outage of all nodes the first one back must not take the master's place.
-            Some(Outage::CutOff | Outage::Leaderless) if self.better_elsewhere.reaching(grace).is_empty() => {
-                Offer::Nothing
-            }
             Some(_) => Offer::Elsewhere,
+            None if is_behind || !self.recovering.is_zero() => Offer::Unknown,
+            None => Offer::AllBut(self.lacking.reaching(NEWSWORTHY)),
         }
     }
 
@@ -153,9 +161,11 @@ pub async fn watch(context: Arc<Context>, cluster: Arc<Cluster>) {
         let grace = context.config.live().cluster_park_timeout.max(OUTCOME_TIMEOUT) + MARGIN;
         let has_disk_failed =
             disk.as_ref().is_some_and(|disk| matches!(*disk.borrow(), Condition::Failed(_)));
+        watch.ignores_better_nodes = context.config.live().cluster_require_full_coverage
+            && !context.config.startup.serves_standalone();
         let outage = watch.look(&view, has_disk_failed, passed, grace);
         // First, so that this node's own Sentinel names another to the clients that it closes.
-        cluster.offer(watch.offer(outage, grace));
+        cluster.offer(watch.offer(&view, outage, is_behind, passed));
         match (std::mem::replace(&mut declared, outage), outage) {
             (before, Some(outage)) if before != Some(outage) => declare(&context, outage),
             (_, Some(Outage::Leaving)) | (None, None) => {}

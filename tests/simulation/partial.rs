@@ -24,7 +24,7 @@ const FAILOVER: u64 = 2_000;
 
 /// Lets it happen; what came of it in words. `None`: it does not come to an end.
 pub fn tell(world: &mut World, seed: u64) -> Option<String> {
-    for failure in [break_link, lose_shard, lose_metadata] {
+    for failure in [break_link, leave_one_link, lose_shard, lose_metadata] {
         ports::check(world);
         failure(world, seed)?;
         world.network.mend_all();
@@ -62,6 +62,28 @@ fn break_link(world: &mut World, seed: u64) -> Option<()> {
         if !closed.contains(&node) {
             expect_served(world, node, &all)?;
         }
+    }
+    Some(())
+}
+
+/// A leader loses all nodes but one of its followers, and so keeps its majority.
+fn leave_one_link(world: &mut World, seed: u64) -> Option<()> {
+    let topology = topology(world);
+    let shard = topology.shards.values().nth(seed as usize % topology.shards.len())?;
+    let leader = number(world, shard.home);
+    let follower = number(world, shard.voting().find(|id| *id != shard.home)?);
+    let mut clients = connect(world);
+    world.trace.note(format!("node {leader} reaches only node {follower}"));
+    world.network.isolate(address(leader));
+    world.network.mend(address(leader), address(follower));
+    world.network.mend(address(follower), address(leader));
+    world.step_until(GRACE + NOTICE, |_| false);
+    expect(world, "closed for one node's links", closed(&mut clients), [leader].into());
+    let all = Vec::from_iter(keys(&topology).into_values());
+    for node in (0..world.nodes().len()).filter(|node| *node != leader) {
+        expect_served(world, node, &all)?;
+        let named = said(world, node, async |door| master(&door).await)?;
+        expect(world, &format!("node {node} names a node that is out"), named == leader, false);
     }
     Some(())
 }

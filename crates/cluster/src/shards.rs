@@ -105,7 +105,7 @@ impl Shards {
     pub async fn follow(&mut self, life: &Life) -> String {
         let Some(meta) = life.group.clone() else { return "its member of the metadata group is gone".into() };
         let mut upkeep = Tasks::default();
-        upkeep.spawn(keep_members(meta.clone(), self.identity.clone()));
+        upkeep.spawn(keep_members(meta.clone(), self.identity.clone(), self.view_publisher.view()));
         let mut topology = self.identity.topology();
         let why = loop {
             let now = topology.borrow_and_update().clone();
@@ -370,9 +370,10 @@ impl Shards {
             let group = groups.start(options, factory(group)).await?;
             let mut tasks = Tasks::default();
             tasks.spawn(found(group.clone(), shard, first_term, identity.site.timing));
+            let view = view_publisher.view();
             let observing = observe(group.clone(), view_publisher, identity.site.timing);
             tasks.spawn(once_open(group.id(), identity.topology(), observing));
-            tasks.spawn(keep_members(group.clone(), identity.clone()));
+            tasks.spawn(keep_members(group.clone(), identity.clone(), view));
             tasks.spawn(announce(group.clone(), identity));
             Ok(Open { group, tasks })
         }

@@ -4,11 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use arc_swap::ArcSwap;
 use slotcast_base::id::{GroupId, MemberId, NodeId};
 use slotcast_raft::group::Group;
 use slotcast_raft::member::membership::{HomeWatch, MembershipStep, Situation, Wanted};
 use slotcast_raft::state::{GroupError, GroupState, Member};
 use slotcast_topology::change::Change;
+use slotcast_topology::view::View;
 use slotcast_topology::{Leadership, Topology};
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -24,7 +26,7 @@ const TICK: Duration = Duration::from_millis(250);
 const PAUSE: Duration = Duration::from_millis(200);
 
 /// Brings the group's members to what the topology wants, whenever this node leads it. Until it is shut down.
-pub async fn keep_members(group: Group, identity: Arc<NodeIdentity>) {
+pub async fn keep_members(group: Group, identity: Arc<NodeIdentity>, view: Arc<ArcSwap<View>>) {
     let (mut state, mut topology) = (group.state(), identity.topology());
     let mut reachability = identity.bus.reachability();
     let (mut home, mut draining) = (HomeWatch::default(), Draining::default());
@@ -36,7 +38,7 @@ pub async fn keep_members(group: Group, identity: Arc<NodeIdentity>) {
         } else {
             now.nodes.keys().copied().filter(|id| !identity.bus.is_available(*id)).collect()
         };
-        let wanted = wanted(&now, group.id(), &silent);
+        let wanted = wanted(&now, group.id(), &silent, &view.load().cut_off_nodes());
         draining.note(&now, group.id());
         let mut step = next(&group, &mut home, &wanted, &identity);
         if matches!(step, MembershipStep::ChangeVoters(_) | MembershipStep::RemoveLearner(_)) {
@@ -97,7 +99,12 @@ fn next(group: &Group, home: &mut HomeWatch, wanted: &Wanted, identity: &NodeIde
 }
 
 /// Whom a topology wants in a group, while these nodes are silent: for long, if it is the metadata group.
-pub fn wanted(topology: &Topology, group: GroupId, silent: &BTreeSet<NodeId>) -> Wanted {
+pub fn wanted(
+    topology: &Topology,
+    group: GroupId,
+    silent: &BTreeSet<NodeId>,
+    cut_off: &BTreeSet<NodeId>,
+) -> Wanted {
     let member = |(id, member): (&NodeId, &MemberId)| {
         topology.nodes.get(id).map(|node| (*member, Member { node: *id, addr: node.bus }))
     };
@@ -111,14 +118,12 @@ pub fn wanted(topology: &Topology, group: GroupId, silent: &BTreeSet<NodeId>) ->
         }
         (_, Some(shard)) => {
             let (voting, following) = shard.copies.iter().partition::<Vec<_>, _>(|(id, _)| shard.votes(**id));
-            let leader = topology.migration_leader(group, silent);
+            let leader = topology.migration_leader(group, &(silent | cut_off));
+            let leader = leader.unwrap_or_else(|| topology.wanted_leader(shard, silent, cut_off));
             Wanted {
                 voters: voting.into_iter().filter_map(member).collect(),
                 learners: following.into_iter().filter_map(member).collect(),
-                home: shard
-                    .copies
-                    .get(&leader.unwrap_or_else(|| topology.wanted_leader(shard, silent)))
-                    .copied(),
+                home: shard.copies.get(&leader).copied(),
                 next_member,
             }
         }
@@ -219,11 +224,11 @@ mod tests {
         let (nodes, meta) = (BTreeMap::from([(a, node(1)), (b, node(2))]), BTreeMap::from([(a, 1), (b, 2)]));
         let mut topology = Topology::default();
         let nobody = BTreeSet::new();
-        assert_eq!(wanted(&topology, GroupId(1), &nobody), Wanted::default());
+        assert_eq!(wanted(&topology, GroupId(1), &nobody, &nobody), Wanted::default());
         topology.apply(1, &Change::Form { nodes, meta, shards: 2, copies: 1 });
-        let meta = wanted(&topology, GroupId::META, &nobody);
+        let meta = wanted(&topology, GroupId::META, &nobody, &nobody);
         assert_eq!((meta.voters.len(), meta.home, meta.next_member), (2, None, 5));
-        let second = wanted(&topology, GroupId(2), &nobody);
+        let second = wanted(&topology, GroupId(2), &nobody, &nobody);
         let member = Member { node: b, addr: ([127, 0, 0, 1], 2).into() };
         let (voters, learners) = (BTreeMap::from([(4, member)]), BTreeMap::new());
         assert_eq!(second, Wanted { voters, learners, home: Some(4), next_member: 5 });

@@ -22,6 +22,7 @@ use slotcast_tracking::rings::Rings;
 use slotcast_tracking::table::Table;
 use tokio::sync::mpsc;
 
+use crate::cluster::listing::Listings;
 use crate::pubsub::registry::Registry;
 use crate::sampling::Samples;
 use crate::sampling::large::{Keyspaces, Survey};
@@ -81,6 +82,8 @@ pub struct Context {
     pub takeovers: Option<mpsc::Sender<Takeover>>,
     /// The connections to and from other nodes.
     pub links: Arc<Roster>,
+    /// What clients are shown of the view.
+    pub listings: Listings,
     /// The cluster as this node sees it; `None` in single-node mode.
     pub cluster: Option<Arc<ArcSwap<View>>>,
 }

@@ -21,6 +21,7 @@ pub mod gathering;
 pub mod health;
 pub mod memory_settings;
 pub mod migrations;
+mod offers;
 pub mod origin;
 pub mod past;
 mod placement;

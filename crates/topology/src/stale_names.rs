@@ -28,9 +28,16 @@ impl Topology {
         self.nodes.get(&id).is_some_and(|node| node.name_is_stale)
     }
 
-    /// Who should lead a shard now: its preferred leader; but while a voter's name is stale, one that answers and has a fresh name.
-    pub fn wanted_leader(&self, shard: &Shard, silent: &BTreeSet<NodeId>) -> NodeId {
-        if !shard.voting().any(|id| self.has_stale_name(id)) {
+    /// Who should lead a shard now: its preferred leader; but while a voter is cut off or has a stale name, one that answers and that
+    /// all can find.
+    pub fn wanted_leader(
+        &self,
+        shard: &Shard,
+        silent: &BTreeSet<NodeId>,
+        cut_off: &BTreeSet<NodeId>,
+    ) -> NodeId {
+        let is_hidden = |id: NodeId| self.has_stale_name(id) || cut_off.contains(&id);
+        if !shard.voting().any(is_hidden) {
             return shard.home;
         }
         let present = shard
@@ -38,7 +45,7 @@ impl Topology {
             .map(|leadership| leadership.node)
             .filter(|id| shard.voting().any(|voter| voter == *id));
         let mut candidates = [shard.home].into_iter().chain(present).chain(shard.voting());
-        let fresh = candidates.find(|id| !self.has_stale_name(*id) && !silent.contains(id));
+        let fresh = candidates.find(|id| !is_hidden(*id) && !silent.contains(id));
         fresh.or(present.filter(|id| !silent.contains(id))).unwrap_or(shard.home)
     }
 }

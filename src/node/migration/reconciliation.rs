@@ -15,7 +15,6 @@ use slotcast_topology::Topology;
 use slotcast_topology::change::Change;
 use slotcast_topology::migrations::survey::Holdings;
 use slotcast_tracking::slots::Slots;
-use slotcast_wire::slot::SLOTS;
 use tokio::time::sleep;
 
 use crate::node::hosted::Hosted;
@@ -81,7 +80,7 @@ fn is_ready(shard: &Shard) -> bool {
 }
 
 fn owned(shard: &Shard, topology: &Topology) -> Slots {
-    (0..SLOTS as u16).filter(|slot| topology.slots.owner(*slot) == Some(shard.id)).collect()
+    topology.slots.slots_of(shard.id).collect()
 }
 
 fn holdings(shard: &Shard, topology: &Topology) -> Holdings {

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use slotcast_session::Replies;
 use slotcast_session::commands::client_tracking::{redirect_target, tracking_among};
-use slotcast_session::shared::outage::is_cut_off;
 use slotcast_session::table::entry_of;
 use slotcast_wire::args::Args;
 use slotcast_wire::reply::Reply;
@@ -90,7 +89,7 @@ impl Connection {
     /// tell them that they miss it. `None`: the client is to leave first.
     async fn until_in_majority(&mut self) -> Option<()> {
         let server = self.server.clone();
-        while server.context.view().is_some_and(|view| is_cut_off(&view)) {
+        while server.context.view().is_some_and(|view| view.is_cut_off()) {
             // No push passes the reply, and a cache must learn in time that this node's replicas are out of date.
             let holds_invalidations = self.session.tracking.on && self.outbox.is_waiting();
             if holds_invalidations || server.context.outage().is_some() || server.drains(&self.session.client)

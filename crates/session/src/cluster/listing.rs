@@ -1,20 +1,69 @@
 //! CLUSTER SLOTS, SHARDS and NODES: three prints of the same masters and replicas. A client is told the ports where it is
 //! understood: with TLS (`tls`) or without; SHARDS names both.
 
+use std::sync::Arc;
+
+use bytes::Bytes;
 use slotcast_base::id::NodeId;
 use slotcast_topology::PortKind;
 use slotcast_topology::view::View;
-use slotcast_wire::reply::Reply;
+use slotcast_wire::reply::{Proto, Reply};
 
-use crate::cluster::masters::{Endpoint, Master, followers, masters, ranges};
+use crate::cluster::masters::{Endpoint, Master, followed, followers, masters, ranges};
 use crate::cluster::naming::Naming;
+use crate::cluster::per_view::PerView;
 use crate::context::Context;
 use crate::shared::clients::Client;
 
+/// One of the three prints.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Listing {
+    Slots,
+    Shards,
+    Nodes,
+}
+
+/// What clients are shown of a view, built once: thousands of them reread the slot map every second.
+#[derive(Default)]
+pub struct Listings {
+    replies: PerView<(Listing, PortKind, Naming, Proto), Bytes>,
+    followed: PerView<PortKind, Option<NodeId>>,
+}
+
+impl Listings {
+    /// Writes a reply for a client of `port`.
+    pub(super) fn write(
+        &self,
+        listing: Listing,
+        view: &Arc<View>,
+        port: PortKind,
+        naming: Naming,
+        reply: &mut Reply<'_>,
+    ) {
+        view.note_shown();
+        let proto = reply.proto();
+        let print = || {
+            let mut bytes = Vec::new();
+            let reply = &mut Reply::new(&mut bytes, proto);
+            match listing {
+                Listing::Slots => slots(view, port, naming, reply),
+                Listing::Shards => shards(view, naming, reply),
+                Listing::Nodes => reply.verbatim("txt", nodes(view, port, naming).as_bytes()),
+            }
+            bytes.into()
+        };
+        reply.raw(&self.replies.get(view, (listing, port, naming, proto), print));
+    }
+
+    /// The master that this node is shown with at one of its ports; none: it is no replica there.
+    pub(crate) fn followed<'v>(&self, view: &'v Arc<View>, port: PortKind) -> Option<Endpoint<'v>> {
+        Endpoint::master(view, self.followed.get(view, port, || followed(view, port))?)
+    }
+}
+
 /// CLUSTER SLOTS: a range an entry, ascending: `[first, last, [host, port, id, metadata], ...]`, its master first, then the
 /// replicas that answer.
-pub fn slots(view: &View, port: PortKind, naming: Naming, reply: &mut Reply<'_>) {
-    view.note_shown();
+fn slots(view: &View, port: PortKind, naming: Naming, reply: &mut Reply<'_>) {
     let ranges = ranges(view);
     reply.array(ranges.len());
     for range in ranges {
@@ -53,8 +102,7 @@ fn slots_node(endpoint: &Endpoint<'_>, tls: bool, naming: Naming, reply: &mut Re
 }
 
 /// CLUSTER SHARDS: one entry a master with all its ranges (a client keeps one entry an address).
-pub fn shards(view: &View, naming: Naming, reply: &mut Reply<'_>) {
-    view.note_shown();
+fn shards(view: &View, naming: Naming, reply: &mut Reply<'_>) {
     let mut masters = masters(view);
     // As in Redis, a failed master stands in its successor's entry. go-redis would go on calling one that has an entry of its own.
     let successor = |master: &Master<'_>| {
@@ -119,8 +167,7 @@ fn zone<'v>(endpoint: &Endpoint<'v>) -> Option<&'v str> {
 /// CLUSTER NODES: `id ip:port@bus-port[,hostname] flags master ping pong epoch link ranges`, a line a node: first all
 /// masters, then the replicas. Nodes here exchange no pings of their own, so both times are 0; the epoch is the topology's,
 /// the same for all.
-pub fn nodes(view: &View, port: PortKind, naming: Naming) -> String {
-    view.note_shown();
+pub(super) fn nodes(view: &View, port: PortKind, naming: Naming) -> String {
     let masters = masters(view);
     let replicas = followers(view, &masters);
     let replicas =
@@ -140,7 +187,7 @@ pub fn nodes(view: &View, port: PortKind, naming: Naming) -> String {
 }
 
 /// CLUSTER REPLICAS: a line each, as in CLUSTER NODES.
-pub fn replicas(view: &View, master: NodeId, port: PortKind, naming: Naming, reply: &mut Reply<'_>) {
+pub(super) fn replicas(view: &View, master: NodeId, port: PortKind, naming: Naming, reply: &mut Reply<'_>) {
     let masters = masters(view);
     let replicas =
         masters.iter().filter(|known| known.endpoint.id == master).flat_map(|known| &known.replicas);
@@ -173,7 +220,7 @@ fn line(
 }
 
 /// The line of this node while it belongs to no cluster yet.
-pub fn stranger(id: NodeId, context: &Context, client: &Client) -> String {
+pub(super) fn stranger(id: NodeId, context: &Context, client: &Client) -> String {
     let (startup, live) = (&context.config.startup, context.config.live());
     let host = live.announce.host().map_or_else(|| client.local_addr.ip().to_string(), str::to_owned);
     // A connection that is not over TCP has come to none of the ports.

@@ -137,13 +137,12 @@ pub fn masters(view: &View) -> Vec<Master<'_>> {
 }
 
 /// The master that this node is shown with at one of its ports; none: it is no replica there.
-pub fn followed(view: &View, port: PortKind) -> Option<Endpoint<'_>> {
+pub fn followed(view: &View, port: PortKind) -> Option<NodeId> {
     if !port.replica {
-        return Endpoint::master(view, (!port.standalone).then(|| view.followed(view.me))??);
+        return (!port.standalone).then(|| view.followed(view.me))?;
     }
     let me = |(replica, _): &(Endpoint<'_>, NodeId)| replica.myself;
-    let (_, master) = followers(view, &masters(view)).into_iter().find(me)?;
-    Endpoint::master(view, master)
+    followers(view, &masters(view)).into_iter().find(me).map(|(_, master)| master)
 }
 
 /// All replicas, each with its master's id.

@@ -12,11 +12,12 @@ mod arrangement;
 mod failover;
 mod forming;
 mod keys;
-mod listing;
+pub mod listing;
 mod lookup;
 pub(crate) mod masters;
 mod migrations;
 pub mod naming;
+mod per_view;
 mod promotion;
 mod skipping;
 mod slot_stats;
@@ -32,6 +33,7 @@ use slotcast_wire::reply::Reply;
 
 use crate::Session;
 use crate::cluster::failover::{lacks_majority, replicated_here};
+use crate::cluster::listing::Listing;
 use crate::cluster::lookup::{known_node, view};
 use crate::cluster::naming::Naming;
 use crate::context::Context;
@@ -133,7 +135,13 @@ fn slots(
     _: Args<'_>,
     reply: &mut Reply<'_>,
 ) -> Result<Verdict, CommandError> {
-    listing::slots(&*view(context)?, session.port, Naming::of(context, &session.client), reply);
+    context.listings.write(
+        Listing::Slots,
+        &view(context)?,
+        session.port,
+        Naming::of(context, &session.client),
+        reply,
+    );
     Ok(Verdict::Replied)
 }
 
@@ -143,7 +151,13 @@ fn shards(
     _: Args<'_>,
     reply: &mut Reply<'_>,
 ) -> Result<Verdict, CommandError> {
-    listing::shards(&*view(context)?, Naming::of(context, &session.client), reply);
+    context.listings.write(
+        Listing::Shards,
+        &view(context)?,
+        session.port,
+        Naming::of(context, &session.client),
+        reply,
+    );
     Ok(Verdict::Replied)
 }
 
@@ -154,11 +168,15 @@ fn nodes(
     reply: &mut Reply<'_>,
 ) -> Result<Verdict, CommandError> {
     let view = view(context)?;
-    let mut text = listing::nodes(&view, session.port, Naming::of(context, &session.client));
-    if !view.topology.nodes.contains_key(&view.me) {
-        text += &listing::stranger(view.me, context, &session.client);
+    let naming = Naming::of(context, &session.client);
+    if view.topology.nodes.contains_key(&view.me) {
+        context.listings.write(Listing::Nodes, &view, session.port, naming, reply);
+    } else {
+        view.note_shown();
+        let text = listing::nodes(&view, session.port, naming)
+            + &listing::stranger(view.me, context, &session.client);
+        reply.verbatim("txt", text.as_bytes());
     }
-    reply.verbatim("txt", text.as_bytes());
     Ok(Verdict::Replied)
 }
 
@@ -202,7 +220,7 @@ fn my_shard_id(
     reply: &mut Reply<'_>,
 ) -> Result<Verdict, CommandError> {
     let view = view(context)?;
-    let followed = masters::followed(&view, session.port);
+    let followed = context.listings.followed(&view, session.port);
     reply.bulk(followed.map_or(view.me, |master| master.id).to_string().as_bytes());
     Ok(Verdict::Replied)
 }
@@ -249,6 +267,9 @@ fn failover(
         if !asked {
             return Err(CommandError::text("ERR Too many failovers are asked for already, try again later"));
         }
+    }
+    if let Some(change) = failover::naming(&view, from) {
+        return Ok(Verdict::ChangeTopology(Box::new(change)));
     }
     reply.ok();
     Ok(Verdict::Replied)

@@ -12,7 +12,7 @@ use crate::context::Context;
 use crate::shared::clients::Client;
 
 /// How nodes are named to one client.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Naming {
     /// This node's setting.
     pub preferred: EndpointType,

@@ -1,5 +1,8 @@
 //! CLUSTER INFO: does the cluster serve?
 
+use std::collections::BTreeSet;
+
+use slotcast_base::id::NodeId;
 use slotcast_net::bus::roster::Roster;
 use slotcast_topology::view::View;
 use slotcast_wire::slot::SLOTS;
@@ -40,13 +43,15 @@ impl Status {
         let served = ranges.iter().filter(|range| served(range.shard));
         let served = served.map(|range| usize::from(range.last - range.first) + 1).sum();
         let has_started = || view.topology.shards.keys().all(|shard| view.has_copy(*shard));
-        let masters = crate::cluster::masters::masters(view);
+        let owning =
+            view.topology.shards.keys().filter(|shard| !view.topology.slots.ranges_of(**shard).is_empty());
+        let masters: BTreeSet<NodeId> = owning.filter_map(|shard| view.listed(*shard)).collect();
         Self {
             is_ok: served == SLOTS || served > 0 && context.may_lack_shards(view) && has_started(),
             assigned: view.topology.slots.assigned(),
             served,
             nodes: view.topology.nodes.len().max(1),
-            masters: masters.iter().filter(|master| !master.ranges.is_empty()).count(),
+            masters: masters.len(),
             shards: view.topology.shards.len(),
             epoch: view.topology.epoch,
             version: view.topology.version,

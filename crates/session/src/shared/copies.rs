@@ -13,7 +13,6 @@ use slotcast_topology::PortKind;
 use slotcast_topology::copies::{CopyState, Led};
 use tokio::time::Instant;
 
-use crate::cluster::masters::followed;
 use crate::cluster::naming::Naming;
 use crate::context::Context;
 
@@ -71,7 +70,7 @@ impl Context {
             return Some(Followed { host: "?".to_owned(), port: 0, answers: false, offset: 0 });
         }
         let view = self.view()?;
-        let master = followed(&view, port)?;
+        let master = self.listings.followed(&view, port)?;
         let groups = self.groups.load();
         let of_master = groups.iter().filter(|(shard, _)| view.listed(**shard) == Some(master.id));
         let offset = of_master.map(|(_, group)| group.state().borrow().last_log).sum();

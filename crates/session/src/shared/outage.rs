@@ -46,11 +46,6 @@ impl Outage {
     }
 }
 
-/// See [`View::is_cut_off`].
-pub fn is_cut_off(view: &View) -> bool {
-    view.is_cut_off()
-}
-
 /// What the node has seen over time, which no single view shows.
 #[derive(Default)]
 pub struct Observations {

@@ -122,6 +122,7 @@ impl Runner {
             saves: Saves::new(START),
             rewrites: Saves::new(START),
             import_watch: Default::default(),
+            listings: Default::default(),
             observations: Default::default(),
             keyspaces: Arc::new(ArcSwap::from_pointee(keyspaces)),
             groups: Arc::default(),

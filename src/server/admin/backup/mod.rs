@@ -160,8 +160,10 @@ fn owned_by(shard: GroupId, view: &View, slots: &Slots) -> Slots {
 fn led(server: &Server, view: &View) -> Option<Vec<(Arc<Shard>, Slots)>> {
     let (topology, shards) = (&view.topology, server.shards.load());
     // The nodes are asked one after the other: what is about to come here would be in nobody's file.
+    let cut_off = view.cut_off_nodes();
     let is_coming = topology.shards.iter().any(|(id, shard)| {
-        (topology.wanted_leader(shard, &view.unreachable) == view.me || view.leader(*id) == Some(view.me))
+        (topology.wanted_leader(shard, &view.unreachable, &cut_off) == view.me
+            || view.leader(*id) == Some(view.me))
             && !view.serves(*id)
     });
     let is_served = topology.shards.keys().all(|id| view.leader(*id).is_some());

@@ -1,0 +1,173 @@
+//! What follows from the nodes' [bulletins](crate::bulletin): which shards a node lacks, and whether another node does better.
+
+use std::collections::BTreeSet;
+
+use slotcast_base::id::{GroupId, NodeId};
+use slotcast_base::version;
+
+use crate::bulletin::Offer;
+use crate::view::View;
+
+impl View {
+    /// Whether a node says that it does not serve a shard as its leader. One of an earlier version says nothing.
+    pub fn denies_leading(&self, node: NodeId, shard: GroupId) -> bool {
+        match node == self.me {
+            true => !self.serves(shard),
+            false => self.bulletins.get(&node).is_some_and(|bulletin| !bulletin.leads.contains_key(&shard)),
+        }
+    }
+
+    /// Whether a request for the shard would wait here at this moment, as it does in every failover.
+    pub fn lacks(&self, shard: GroupId) -> bool {
+        self.leader(shard).is_none_or(|leader| self.denies_leading(leader, shard))
+    }
+
+    /// Whether a node has given up its clients to the others. After an outage of all nodes none has, as none knows its offer at once.
+    pub fn has_yielded(&self, node: NodeId) -> bool {
+        match self.offer_of(node) {
+            Some(Offer::Elsewhere) => true,
+            Some(Offer::Nothing) => matches!(self.offer_of(self.me), Some(Offer::AllBut(_))),
+            _ => false,
+        }
+    }
+
+    /// The nodes that say that they are cut off. One that still reaches a majority of a shard could lead it, but for hardly anybody.
+    pub fn cut_off_nodes(&self) -> BTreeSet<NodeId> {
+        self.bulletins.keys().copied().filter(|id| self.offer_of(*id) == Some(&Offer::Nothing)).collect()
+    }
+
+    /// Offers count once all nodes hear them: Sentinels have to agree, and so have a shard's leaders.
+    fn offer_of(&self, node: NodeId) -> Option<&Offer> {
+        let bulletin = self.bulletins.get(&node).filter(|_| self.topology.version >= version::BULLETINS)?;
+        Some(&bulletin.offer)
+    }
+
+    /// The shards that this node lacks, and that its clients would get at some node in reach without losing any other.
+    pub fn served_better_elsewhere(&self) -> BTreeSet<GroupId> {
+        let lacking: BTreeSet<GroupId> =
+            self.topology.shards.keys().copied().filter(|shard| self.lacks(*shard)).collect();
+        let has_port = |id| self.topology.nodes.get(&id).is_some_and(|node| !node.standalone.are_none());
+        let mut better = BTreeSet::new();
+        for id in self.bulletins.keys().filter(|id| **id != self.me) {
+            if let Some(Offer::AllBut(theirs)) = self.offer_of(*id)
+                && theirs.len() < lacking.len()
+                && theirs.is_subset(&lacking)
+                && self.is_available(*id)
+                && (has_port(*id) || !has_port(self.me))
+            {
+                better.extend(lacking.difference(theirs));
+            }
+        }
+        better
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+    use std::sync::Arc;
+
+    use slotcast_base::id::MemberId;
+
+    use super::*;
+    use crate::bulletin::{Bulletin, Lead, newest_leads};
+    use crate::change::Change;
+    use crate::view::SeenLeadership;
+    use crate::{Leadership, Node, Topology};
+
+    fn id(n: u8) -> NodeId {
+        NodeId::from_bytes([n; 20])
+    }
+
+    /// What node 1 of five sees. Each node leads one shard, and says so.
+    fn view() -> View {
+        let node = |n: u8| (id(n), Node::new("h", u16::from(n), ([127, 0, 0, 1], u16::from(n)).into()));
+        let (nodes, meta) = ((1..=5).map(node).collect(), (1..=5).map(|n| (id(n), u64::from(n))).collect());
+        let mut topology = Topology::default();
+        topology.apply(1, &Change::Form { nodes, meta, shards: 5, copies: 3 });
+        topology.version = version::BULLETINS;
+        let mut view = View::new(id(1), topology.clone().into());
+        for (shard, home) in topology.shards.iter().map(|(id, shard)| (*id, shard.home)) {
+            let leads = [(shard, lead(&topology, shard, home, 1))].into();
+            view.bulletins.insert(home, Arc::new(Bulletin { leads, offer: Offer::AllBut([].into()) }));
+            if home == view.me {
+                view.observed.insert(shard, SeenLeadership { term: 1, leader: Some(home), serving: true });
+            }
+        }
+        view
+    }
+
+    fn lead(topology: &Topology, shard: GroupId, node: NodeId, term: u64) -> Lead {
+        let member = topology.shards[&shard].member_on(node).unwrap_or(MemberId::MAX);
+        Lead { leadership: Leadership { term, node }, member }
+    }
+
+    fn shard_of(view: &View, node: u8) -> GroupId {
+        *view.bulletins[&id(node)].leads.keys().next().unwrap()
+    }
+
+    fn offer(view: &mut View, node: u8, offer: Offer) {
+        Arc::make_mut(view.bulletins.get_mut(&id(node)).unwrap()).offer = offer;
+    }
+
+    #[test]
+    fn another_node_is_better_only_if_it_serves_all_that_this_one_does_and_more() {
+        let mut view = view();
+        assert_eq!(view.served_better_elsewhere(), [].into());
+        let (missed, other) = (shard_of(&view, 2), shard_of(&view, 3));
+        view.unreachable.insert(id(2));
+        offer(&mut view, 3, Offer::AllBut([missed].into()));
+        offer(&mut view, 4, Offer::AllBut([other].into()));
+        for worse in [Offer::Unknown, Offer::Nothing, Offer::Elsewhere, Offer::AllBut([missed, other].into())]
+        {
+            offer(&mut view, 5, worse);
+            assert_eq!(view.served_better_elsewhere(), [].into());
+        }
+        offer(&mut view, 5, Offer::AllBut([].into()));
+        assert_eq!(view.served_better_elsewhere(), [missed].into());
+        view.stopping.insert(id(5));
+        assert_eq!(view.served_better_elsewhere(), [].into());
+    }
+
+    #[test]
+    fn a_node_that_offers_nothing_has_yielded_only_to_one_that_serves() {
+        let mut view = view();
+        offer(&mut view, 2, Offer::Nothing);
+        assert!(view.has_yielded(id(2)));
+        offer(&mut view, 1, Offer::Unknown);
+        assert!(!view.has_yielded(id(2)));
+    }
+
+    #[test]
+    fn a_leader_that_answers_but_does_not_serve_is_lacking_too() {
+        let mut view = view();
+        let shard = shard_of(&view, 2);
+        view.bulletins.insert(id(2), Arc::default());
+        assert!(view.lacks(shard));
+        view.bulletins.remove(&id(2));
+        assert!(!view.lacks(shard), "a node of an earlier version is taken to serve");
+    }
+
+    #[test]
+    fn the_newest_lead_of_a_present_member_counts_and_is_remembered() {
+        let mut view = view();
+        let topology = view.topology.clone();
+        let (shard, held) = topology.shards.iter().find(|(_, shard)| !shard.votes(id(1))).unwrap();
+        let successor = held.voting().find(|node| *node != held.home).unwrap();
+        let says = |lead| Bulletin { leads: [(*shard, lead)].into(), offer: Offer::default() };
+        let stranger = Lead { member: MemberId::MAX, ..lead(&topology, *shard, held.home, 9) };
+        let bulletins =
+            [lead(&topology, *shard, successor, 3), lead(&topology, *shard, held.home, 2), stranger]
+                .map(says);
+        let known = newest_leads(&topology, &BTreeMap::new(), bulletins.iter());
+        view.leads = newest_leads(&topology, &known, bulletins[1..].iter());
+        assert_eq!(view.leader(*shard), Some(successor));
+
+        view.observed.insert(*shard, SeenLeadership { term: 2, leader: None, serving: false });
+        assert_eq!(
+            view.leader(*shard),
+            None,
+            "a replica that hears no leader cannot apply its clients' writes"
+        );
+    }
+}
