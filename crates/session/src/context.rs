@@ -22,12 +22,12 @@ use slotcast_tracking::rings::Rings;
 use slotcast_tracking::table::Table;
 use tokio::sync::mpsc;
 
-use crate::cluster::listing::Listings;
 use crate::pubsub::registry::Registry;
 use crate::sampling::Samples;
 use crate::sampling::large::{Keyspaces, Survey};
 use crate::shared::clients::{Client, Clients};
 use crate::shared::imports::ImportWatch;
+use crate::shared::listings::Listings;
 use crate::shared::outage::Observations;
 use crate::shared::proposed::{Proposed, Takeover};
 use crate::shared::saves::Saves;

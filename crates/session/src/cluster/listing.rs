@@ -3,32 +3,16 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use slotcast_base::id::NodeId;
 use slotcast_topology::PortKind;
 use slotcast_topology::view::View;
-use slotcast_wire::reply::{Proto, Reply};
+use slotcast_wire::reply::Reply;
 
 use crate::cluster::masters::{Endpoint, Master, followed, followers, masters, ranges};
 use crate::cluster::naming::Naming;
-use crate::cluster::per_view::PerView;
 use crate::context::Context;
 use crate::shared::clients::Client;
-
-/// One of the three prints.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Listing {
-    Slots,
-    Shards,
-    Nodes,
-}
-
-/// What clients are shown of a view, built once: thousands of them reread the slot map every second.
-#[derive(Default)]
-pub struct Listings {
-    replies: PerView<(Listing, PortKind, Naming, Proto), Bytes>,
-    followed: PerView<PortKind, Option<NodeId>>,
-}
+use crate::shared::listings::{Listing, Listings};
 
 impl Listings {
     /// Writes a reply for a client of `port`.
@@ -52,7 +36,7 @@ impl Listings {
             }
             bytes.into()
         };
-        reply.raw(&self.replies.get(view, (listing, port, naming, proto), print));
+        reply.raw(&self.replies.get(view, (listing, port, naming.names(), proto), print));
     }
 
     /// The master that this node is shown with at one of its ports; none: it is no replica there.

@@ -12,12 +12,11 @@ mod arrangement;
 mod failover;
 mod forming;
 mod keys;
-pub mod listing;
+mod listing;
 mod lookup;
 pub(crate) mod masters;
 mod migrations;
 pub mod naming;
-mod per_view;
 mod promotion;
 mod skipping;
 mod slot_stats;
@@ -33,11 +32,11 @@ use slotcast_wire::reply::Reply;
 
 use crate::Session;
 use crate::cluster::failover::{lacks_majority, replicated_here};
-use crate::cluster::listing::Listing;
 use crate::cluster::lookup::{known_node, view};
 use crate::cluster::naming::Naming;
 use crate::context::Context;
 use crate::row::{Refused, Row};
+use crate::shared::listings::Listing;
 use crate::verdict::Verdict;
 
 /// The rows of this room.

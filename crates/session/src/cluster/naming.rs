@@ -10,9 +10,10 @@ use slotcast_wire::redirect::Redirect;
 
 use crate::context::Context;
 use crate::shared::clients::Client;
+use crate::shared::listings::Names;
 
 /// How nodes are named to one client.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug)]
 pub struct Naming {
     /// This node's setting.
     pub preferred: EndpointType,
@@ -35,6 +36,11 @@ impl Naming {
             && live.announce.host().is_none()
             && context.config.startup.binds_loopback();
         Naming { preferred: live.cluster_preferred_endpoint_type, reached: stands_in.then_some(local) }
+    }
+
+    /// Two clients for which this is equal can share a reply.
+    pub(crate) fn names(self) -> Names {
+        (self.preferred, self.reached)
     }
 
     /// An address or a name, unless it is loopback and the client is elsewhere.
