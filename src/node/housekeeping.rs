@@ -60,6 +60,7 @@ pub async fn keep(server: Arc<Server>) {
         if clients_seen.elapsed() >= CLIENT_INTERVAL {
             clients_seen = Instant::now();
             close_exhausted(&server);
+            server.forwarded_watches.lock().end_old(begun);
             for shard in server.shards.load().values() {
                 shard.databases().for_each(|database| database.forget_overlay());
                 shard.kept.lock().forget(shard.stamp.now());

@@ -35,6 +35,7 @@ mod stall_watch;
 mod stopping;
 mod supervision;
 mod system;
+mod unknown_shards;
 mod vouching;
 
 use std::sync::Arc;
@@ -234,6 +235,7 @@ fn attach(server: &Arc<Server>, hosted: &Hosted, task: &ClusterTask) {
     spawn(Class::Control, absence::watch(server.clone(), bus.clone()).map(drop));
     spawn_boxed(sentinel_master::keep(server.clone(), bus.clone(), cluster.inspector()));
     spawn(Class::Client, mirroring::keep(server.clone(), bus.clone()));
+    spawn_boxed(unknown_shards::watch(server.clone(), bus.clone()));
     spawn_boxed(serving_watch::watch(server.context.clone(), cluster.clone()));
     spawn(Class::Control, forwarding::send(server.clone(), hosted.clone(), bus.clone()));
     spawn_boxed(hot_keys::share(server.clone(), bus.clone()));
@@ -365,6 +367,7 @@ impl Rooms {
             journal: journal.unwrap_or_default(),
             stand_ins: Default::default(),
             forwarded_scripts: Default::default(),
+            forwarded_watches: Default::default(),
             replica_scripts: Default::default(),
             invalidation: self.invalidation,
             publisher: self.publisher,

@@ -57,6 +57,7 @@ use crate::server::console::Console;
 use crate::server::drain::Drain;
 use crate::server::fence::Fence;
 use crate::server::forwarded::readers::Readers;
+use crate::server::forwarded::watches::Watches;
 use crate::server::latecomers::Latecomers;
 use crate::server::memory::budget::Budget;
 use crate::server::push::invalidation::Invalidation;
@@ -76,6 +77,8 @@ pub struct Server {
     pub stand_ins: ArcSwap<BTreeMap<GroupId, Arc<Shard>>>,
     /// The tags of the forwarded scripts that run aside, or wait to. A connection has one at most.
     pub forwarded_scripts: Mutex<BTreeSet<(u64, u64)>>,
+    /// The absent keys that other nodes' clients watch in the shards that this node leads.
+    pub forwarded_watches: Mutex<Watches>,
     /// The scripts that cluster clients have loaded at this node as a replica.
     pub replica_scripts: Sources,
     /// A single node's append-only log; never on in a cluster.

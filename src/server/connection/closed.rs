@@ -129,17 +129,10 @@ impl Connection {
         }
         // It waits for work at the leader, unless its sender says otherwise.
         self.delay.has_met_work = true;
-        let mut flushed = None;
-        loop {
-            let overdue = Box::pin(self.pushes_overdue(sent, flushed));
-            tokio::select! {
-                biased;
-                outcome = &mut outcome => return Some(outcome),
-                () = Box::pin(self.until_abandoned()) => break,
-                () = overdue => {}
-            }
-            Box::pin(self.flush_cache_ahead()).await;
-            flushed = Some(Instant::now());
+        tokio::select! {
+            biased;
+            outcome = &mut outcome => return Some(outcome),
+            () = Box::pin(self.until_abandoned()) => {}
         }
         self.session.client.set_closed(true);
         let outcome = outcome.await;

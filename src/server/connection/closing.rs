@@ -64,6 +64,8 @@ impl Connection {
                 Socket::Plain(stream) => hear_out(stream).await,
                 Socket::Secure(stream) => hear_out(&mut **stream).await,
                 Socket::Simulated(wire) => hear_out(wire).await,
+                // A connection has taken its socket back by now.
+                Socket::Shared(_) => {}
             }
         };
         tokio::select! {

@@ -1,60 +1,99 @@
-//! Keeping a tracking client's cache within `replica-max-staleness` while one of its requests waits for a leader.
+//! Keeping a tracking client's cache within `replica-max-staleness` while its connection waits.
 //!
-//! No invalidation may pass that request's reply, and the wait can take seconds. A flush that passes does no harm as long as the
-//! invalidations still follow the reply. So the client gets one ahead of them.
+//! No invalidation may pass a reply that it might concern, and in a cluster a wait can take seconds. A flush that passes does no harm as
+//! long as the invalidations still follow the reply. So whatever the wait is for, pushes that stay queued have a flush sent ahead of them.
 
-use std::future::poll_fn;
+use std::future::{pending, poll_fn};
+use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
-use slotcast_tracking::backlog::Backlog;
+use slotcast_tracking::backlog::{Backlog, Form};
 use tokio::time::{Instant, sleep};
 
-use crate::server::connection::Connection;
+use crate::server::Server;
+use crate::server::connection::socket::Socket;
+use crate::server::connection::{Connection, TurnEnd};
+use crate::server::dispatch::step::Task;
+use crate::server::push::outbox::{Hold, Outbox};
 use crate::server::push::staleness::bound;
+use crate::server::wait::pending::{Awaited, Pending};
 
 /// Between two looks at the pushes that wait.
 const LOOK: Duration = Duration::from_millis(20);
+/// A queued flush waits for so long. Ordinary requests are answered before, and their clients get it only once.
+const GRACE: Duration = Duration::from_millis(100);
+
+/// Watches a connection's pushes during one wait.
+pub(super) struct HeldPushes {
+    server: Arc<Server>,
+    outbox: Arc<Outbox>,
+    socket: Socket,
+    form: Form,
+    /// What the socket has not taken of a flush. It has to be offered these bytes before any others.
+    pub unsent: Vec<u8>,
+}
 
 impl Connection {
-    /// Ends when pushes have waited too long behind a request of `since`: at once if they hold a flush, and otherwise at the bound.
-    /// `flushed`: when the last one was sent ahead of them.
-    pub(super) fn pushes_overdue(
-        &self,
-        since: Instant,
-        flushed: Option<Instant>,
-    ) -> impl Future<Output = ()> + use<> {
+    /// Whether its invalidations can be late: they come to the connection itself, and from other nodes.
+    #[inline]
+    pub(super) fn has_bounded_cache(&self) -> bool {
         let tracking = &self.session.tracking;
-        let outbox = (tracking.on && tracking.redirect == 0).then(|| self.outbox.clone());
-        let due = flushed.unwrap_or(since) + bound(&self.server.context.config.live());
-        async move {
-            let Some(outbox) = outbox else { return std::future::pending().await };
-            while !outbox
-                .invalidations()
-                .is_some_and(|is_flush| is_flush && flushed.is_none() || Instant::now() >= due)
-            {
-                sleep(LOOK).await;
-            }
-        }
+        tracking.on && tracking.redirect == 0 && self.server.context.cluster.is_some()
     }
 
-    /// Tells the client to drop everything, past the replies that are still to come. One that takes only a part of that is closed.
-    pub(super) async fn flush_cache_ahead(&mut self) {
-        // The client has yet to get earlier replies, or a part of one.
-        if self.unsent_aside.unwrap_or(!self.output.is_empty()) {
-            return;
-        }
-        let mut flush = Backlog::default();
-        flush.tell_everything();
-        let mut bytes = Vec::new();
-        flush.write(self.session.push_form(), &mut bytes);
-        let written = poll_fn(|task| Poll::Ready(self.socket.poll_write(task, &bytes))).await;
-        match written {
-            Poll::Ready(Ok(count)) if count == bytes.len() => {
-                self.server.context.metrics.output_bytes.add(count as u64)
+    /// The watch for the wait that a turn ends with. `None`: a push would land inside a reply or a file.
+    pub(super) fn watch_pushes(&self, end: &TurnEnd) -> Option<Box<HeldPushes>> {
+        let is_between_replies = match end {
+            TurnEnd::Wait(Pending { awaited: Awaited::Task(Task::Backup(_)), .. }) => false,
+            // Nothing of the output has been sent.
+            TurnEnd::Amend => true,
+            _ => self.output.is_empty(),
+        };
+        Some(Box::new(HeldPushes {
+            socket: self.socket.second_handle().filter(|_| is_between_replies)?,
+            server: self.server.clone(),
+            outbox: self.outbox.clone(),
+            form: self.session.push_form(),
+            unsent: Vec::new(),
+        }))
+    }
+}
+
+impl HeldPushes {
+    /// Sends a flush whenever one is due. It never ends, and may be dropped at any time.
+    pub async fn keep_fresh(&mut self) {
+        poll_fn(|task| {
+            self.outbox.client().register(task.waker());
+            if self.outbox.is_waiting() { Poll::Ready(()) } else { Poll::Pending }
+        })
+        .await;
+        loop {
+            let (now, bound) = (Instant::now(), bound(&self.server.context.config.live()));
+            if self.outbox.review_hold(now, |hold, has_flush| renew_if_due(hold, has_flush, now, bound)) {
+                let mut flush = Backlog::default();
+                flush.tell_everything();
+                flush.write(self.form, &mut self.unsent);
             }
-            Poll::Ready(Ok(_)) => self.session.client.kill(),
-            Poll::Pending | Poll::Ready(Err(_)) => {}
+            while !self.unsent.is_empty() {
+                let Ok(count @ 1..) = poll_fn(|task| self.socket.poll_write(task, &self.unsent)).await else {
+                    // The connection meets the error itself, behind its wait.
+                    return pending().await;
+                };
+                self.server.context.metrics.output_bytes.add(count as u64);
+                self.unsent.drain(..count);
+            }
+            sleep(LOOK).await;
         }
     }
+}
+
+/// Whether a flush is due, in which case the hold begins anew. Half of the bound is left for the changes to reach this node.
+fn renew_if_due(hold: &mut Hold, has_flush: bool, now: Instant, bound: Duration) -> bool {
+    let limit = if has_flush && !hold.was_flushed { GRACE } else { bound / 2 };
+    let is_due = now >= hold.since + limit;
+    if is_due {
+        *hold = Hold { since: now, was_flushed: true };
+    }
+    is_due
 }

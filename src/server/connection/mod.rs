@@ -106,8 +106,6 @@ pub(crate) struct Connection {
     /// To be sent, from `sent` on.
     pub(super) output: Vec<u8>,
     pub(super) sent: usize,
-    /// While the parts of a split request use `output`: whether anything was unsent when they began.
-    pub(super) unsent_aside: Option<bool>,
     /// While its socket takes nothing: ends when its requests are to be read ahead.
     stall: Option<Pin<Box<Sleep>>>,
     /// What the others know of its memory.
@@ -194,7 +192,6 @@ impl Connection {
             input: Input::default(),
             output: Vec::new(),
             sent: 0,
-            unsent_aside: None,
             stall: None,
             holdings: Holdings::default(),
             runnable: false,
@@ -219,28 +216,36 @@ impl Connection {
     /// Serves it until it closes.
     pub async fn run(mut self) {
         loop {
-            match std::future::poll_fn(|task| self.poll_turn(task)).await {
-                Ok(TurnEnd::Wait(pending)) => {
-                    if self.server.journal.is_on() {
-                        Box::pin(self.send_journaled()).await;
-                    }
-                    self.delay.note_wait(&pending.awaited);
-                    let shows_writes = pending.may_show_writes();
-                    self.settle(pending).await;
-                    if shows_writes { self.note_any_write() } else { self.note_replies() }
-                }
-                Ok(TurnEnd::Amend) => {}
-                Ok(TurnEnd::Held) => Box::pin(self.wait_out_hold()).await,
+            let end = match std::future::poll_fn(|task| self.poll_turn(task)).await {
                 Ok(TurnEnd::Close) => break,
+                Ok(end) => end,
                 Err(error) => {
                     debug!(client = self.session.client.id, %error, "connection ends");
                     break;
                 }
+            };
+            let mut held = None;
+            if self.has_bounded_cache() {
+                self.socket = self.socket.shared();
+                held = self.watch_pushes(&end);
             }
-            if self.outbox.amendments.count() > 0 {
-                Box::pin(self.amend()).await;
+            {
+                let mut watch = held.as_mut().map(|held| Box::pin(held.keep_fresh()));
+                let mut wait = pin!(self.wait_behind(end));
+                std::future::poll_fn(|task| {
+                    let waited = wait.as_mut().poll(task);
+                    if let (Poll::Pending, Some(watch)) = (waited, &mut watch) {
+                        let _ = watch.as_mut().poll(task);
+                    }
+                    waited
+                })
+                .await;
+            }
+            if let Some(held) = held.filter(|held| !held.unsent.is_empty()) {
+                self.output.splice(..0, held.unsent);
             }
         }
+        self.socket = self.socket.unshared();
         if let Some(Awaited::Task(Task::Queue(mut place))) =
             self.interrupted.take().map(|pending| pending.awaited)
         {
@@ -252,6 +257,26 @@ impl Connection {
         }
         self.server.farewell(&mut self.session);
         self.socket.close();
+    }
+
+    /// Waits for all that a turn has left open. In a cluster it sends nothing meanwhile.
+    async fn wait_behind(&mut self, end: TurnEnd) {
+        match end {
+            TurnEnd::Wait(pending) => {
+                if self.server.journal.is_on() {
+                    Box::pin(self.send_journaled()).await;
+                }
+                self.delay.note_wait(&pending.awaited);
+                let shows_writes = pending.may_show_writes();
+                self.settle(pending).await;
+                if shows_writes { self.note_any_write() } else { self.note_replies() }
+            }
+            TurnEnd::Held => Box::pin(self.wait_out_hold()).await,
+            TurnEnd::Amend | TurnEnd::Close => {}
+        }
+        if self.outbox.amendments.count() > 0 {
+            Box::pin(self.amend()).await;
+        }
     }
 
     fn poll_turn(&mut self, task: &mut TaskContext<'_>) -> Poll<io::Result<TurnEnd>> {
@@ -343,6 +368,11 @@ impl Connection {
                     && !self.gathers(task)
                     && self.outbox.drain(self.session.push_form(), &mut self.output)
                 {
+                    if let Some(Pending { awaited: Awaited::Task(Task::Queue(place)), .. }) =
+                        &mut self.interrupted
+                    {
+                        place.has_let_pushes_pass = true;
+                    }
                     self.note_any_write();
                     ready!(self.poll_flush(task))?;
                 }
@@ -395,8 +425,12 @@ impl Connection {
         scratch: &mut Scratch,
     ) -> io::Result<Option<TurnEnd>> {
         let has_begun = matches!(&halt, Halt::Wait(pending) if pending.awaited.conduct().has_begun);
+        // A blocking read may have its answer already, and another thread may have changed its key since.
+        let may_have_read = self.session.tracking.on
+            && matches!(halt, Halt::Wait(Pending { awaited: Awaited::Task(Task::Queue(_)), .. }));
         if !self.holds_pushes()
             && !has_begun
+            && !may_have_read
             && self.outbox.drain(self.session.push_form(), &mut scratch.output)
         {
             self.note_any_write();

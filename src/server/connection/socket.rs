@@ -1,13 +1,16 @@
 //! A client's socket, with TLS or without. Both are read and written alike; without, it costs one branch that is always
 //! taken the same way. A simulation brings a [`Wire`] instead.
 
+use std::future::poll_fn;
 use std::io;
 use std::mem::MaybeUninit;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context as TaskContext, Poll, Waker, ready};
 use std::time::Duration;
 
 use futures::FutureExt;
+use parking_lot::Mutex;
 use rustls::server::UnbufferedServerConnection;
 use slotcast_net::tls::stream::TlsStream;
 use socket2::SockRef;
@@ -66,9 +69,21 @@ pub enum Socket {
     Secure(Box<Secure>),
     /// Bytes that never leave the process.
     Simulated(Box<dyn Wire>),
+    /// One of the others, to which its connection's task also writes [beside a wait](super::held_pushes).
+    Shared(Arc<Mutex<Socket>>),
 }
 
 impl Socket {
+    /// The same socket, able to have a [second handle](Socket::second_handle).
+    pub(super) fn shared(self) -> Self {
+        if matches!(self, Self::Shared(_)) { self } else { Self::Shared(Arc::new(Mutex::new(self))) }
+    }
+
+    /// Another handle, if it is shared.
+    pub(super) fn second_handle(&self) -> Option<Self> {
+        if let Self::Shared(socket) = self { Some(Self::Shared(socket.clone())) } else { None }
+    }
+
     /// Takes what has arrived.
     #[inline]
     pub fn poll_read(
@@ -80,6 +95,7 @@ impl Socket {
             Self::Plain(stream) => Pin::new(stream).poll_read(task, buffer),
             Self::Secure(stream) => Pin::new(&mut **stream).poll_read(task, buffer),
             Self::Simulated(wire) => Pin::new(wire).poll_read(task, buffer),
+            Self::Shared(socket) => socket.lock().poll_read(task, buffer),
         }
     }
 
@@ -90,6 +106,7 @@ impl Socket {
             Self::Plain(stream) => Pin::new(stream).poll_write(task, bytes),
             Self::Secure(stream) => Pin::new(&mut **stream).poll_write(task, bytes),
             Self::Simulated(wire) => Pin::new(wire).poll_write(task, bytes),
+            Self::Shared(socket) => socket.lock().poll_write(task, bytes),
         }
     }
 
@@ -99,24 +116,26 @@ impl Socket {
         match self {
             Self::Plain(_) | Self::Simulated(_) => 0,
             Self::Secure(stream) => size_of::<Secure>() + stream.buffered(),
+            Self::Shared(socket) => size_of::<Self>() + socket.lock().bytes(),
         }
     }
 
-    /// The system's socket, or what stands in for it.
-    fn stream(&self) -> Result<&TcpStream, &dyn Wire> {
+    /// Looks at the system's socket, or at what stands in for it.
+    fn with_stream<R>(&self, look: impl FnOnce(Result<&TcpStream, &dyn Wire>) -> R) -> R {
         match self {
-            Self::Plain(stream) => Ok(stream),
-            Self::Secure(stream) => Ok(stream.socket()),
-            Self::Simulated(wire) => Err(&**wire),
+            Self::Plain(stream) => look(Ok(stream)),
+            Self::Secure(stream) => look(Ok(stream.socket())),
+            Self::Simulated(wire) => look(Err(&**wire)),
+            Self::Shared(socket) => socket.lock().with_stream(look),
         }
     }
 
     /// Whether the client has closed its end, as of now.
     pub fn is_abandoned(&self) -> bool {
-        let stream = match self.stream() {
-            Ok(stream) => stream,
-            Err(wire) => return wire.is_abandoned(),
-        };
+        self.with_stream(|stream| stream.map_or_else(|wire| wire.is_abandoned(), Self::has_ended))
+    }
+
+    fn has_ended(stream: &TcpStream) -> bool {
         let would_block = || Err::<(), _>(io::ErrorKind::WouldBlock.into());
         match SockRef::from(stream).peek(&mut [MaybeUninit::uninit()]) {
             Ok(0) => true,
@@ -136,27 +155,36 @@ impl Socket {
 
     /// Whether the client's system has refused what was sent.
     pub fn is_reset(&self) -> bool {
-        self.stream().is_ok_and(|stream| SockRef::from(stream).peer_addr().is_err())
+        self.with_stream(|stream| stream.is_ok_and(|stream| SockRef::from(stream).peer_addr().is_err()))
     }
 
     /// Whether bytes have arrived that were not read.
     pub fn has_unread(&self) -> bool {
-        let peek = |stream| SockRef::from(stream).peek(&mut [MaybeUninit::uninit()]);
-        self.stream().is_ok_and(|stream| peek(stream).is_ok_and(|count| count > 0))
+        let peek = |stream: &TcpStream| SockRef::from(stream).peek(&mut [MaybeUninit::uninit()]);
+        self.with_stream(|stream| stream.is_ok_and(|stream| peek(stream).is_ok_and(|count| count > 0)))
     }
 
     /// Ends when the client has closed its end.
     pub async fn gone(&self) {
         while !self.is_abandoned() {
-            if let Ok(stream) = self.stream() {
-                let _ = stream.ready(Interest::READABLE).await;
-            }
+            poll_fn(|task| {
+                self.with_stream(|stream| {
+                    stream.map_or(Poll::Ready(()), |stream| stream.poll_read_ready(task).map(drop))
+                })
+            })
+            .await;
             if self.is_abandoned() {
                 return;
             }
             // More requests, which wait.
             sleep(ABANDONED_CHECK).await;
         }
+    }
+
+    /// The socket that was [shared](Socket::shared), if this is its last handle.
+    pub(super) fn unshared(self) -> Self {
+        let Self::Shared(socket) = self else { return self };
+        Arc::try_unwrap(socket).map_or_else(Self::Shared, Mutex::into_inner)
     }
 
     /// Tells the client that nothing more comes, as far as the socket takes it at once: with TLS a mere end could be an

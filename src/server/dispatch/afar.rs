@@ -14,4 +14,6 @@ pub enum Afar {
     Kill,
     /// WATCH, where a shard is relayed.
     Watch,
+    /// DEBUG OBJECT, where its key's shard is relayed.
+    Describe,
 }

@@ -47,6 +47,7 @@ use slotcast_command::spec::{Command, Flags, Run};
 use slotcast_config::setting::FillAck;
 use slotcast_keyspace::locked::Needs;
 use slotcast_keyspace::parking::QueueHead;
+use slotcast_session::commands::debug;
 use slotcast_session::entry::Entry;
 use slotcast_session::sampling::pace;
 use slotcast_session::table::{entry_of, find};
@@ -57,12 +58,14 @@ use slotcast_shard::unit::Resolved;
 use slotcast_wire::args::Args;
 use slotcast_wire::reply::Reply;
 use slotcast_wire::request::Limits;
+use slotcast_wire::slot::slot_of;
 
 use crate::server::admin::backup::Backup;
 use crate::server::connection::batch::Prepared;
 use crate::server::connection::input::Input;
 use crate::server::dispatch::admission::Admission;
 use crate::server::dispatch::admission::journal::note_dependency;
+use crate::server::dispatch::afar::Afar;
 use crate::server::dispatch::execution::Executor;
 use crate::server::dispatch::execution::blocking::{begins_run, has_pop, queue_up};
 use crate::server::dispatch::execution::walk::walk_shards;
@@ -215,6 +218,9 @@ impl<'a> Dispatch<'a> {
         if client.session.transaction.is_open() && !entry.at_once {
             self.queue(entry, args)
         } else if entry.session.is_some() {
+            if self.describes_relayed_key(entry, args) {
+                return Step::Wait(Task::Afar(Afar::Describe));
+            }
             self.on_session(entry, args)
         } else {
             self.on_keys(entry, args, None)
@@ -409,6 +415,14 @@ impl<'a> Dispatch<'a> {
         recorder.reject(entry, &client.out[mark..]);
         recorder.recorded.end_request(client.session, "", (client.out, mark));
         Step::Done
+    }
+
+    /// Whether it is a DEBUG OBJECT that only a leader can answer.
+    fn describes_relayed_key(&mut self, entry: &Entry, args: Args<'_>) -> bool {
+        entry.name == "debug"
+            && args.at(1).eq_ignore_ascii_case(b"object")
+            && debug::is_allowed(self.client.session, &self.turn.server.context)
+            && args.get(2).is_some_and(|key| self.relay_of(slot_of(key)).is_some())
     }
 
     /// Executes a command about the connection, the node or the cluster.

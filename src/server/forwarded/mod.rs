@@ -8,6 +8,7 @@ mod queries;
 mod questions;
 mod queues;
 pub mod readers;
+pub mod watches;
 mod writes;
 
 use std::sync::Arc;

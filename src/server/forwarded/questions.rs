@@ -152,8 +152,10 @@ fn look(
             let read = || read(server, first.database(database), (proto, asker), &slots, &requests);
             if is_tracked { with_basis(first, read) } else { read() }.into()
         }
-        Errand::Watch(database, key) => watched_version(first, database, key, None).into(),
-        Errand::Renew(database, key, seen) => watched_version(first, database, key, Some(seen)).into(),
+        Errand::Watch(database, key) => watched_version(server, first, database, key, None).into(),
+        Errand::Renew(database, key, seen) => {
+            watched_version(server, first, database, key, Some(seen)).into()
+        }
         Errand::Wake { database, waits, request } => {
             let found = find(first.database(database), request);
             is_final &= !waits || found.as_ref().is_none_or(|(finds, _)| *finds);
@@ -208,19 +210,28 @@ fn with_basis(shard: &Shard, read: impl FnOnce() -> Vec<u8>) -> Vec<u8> {
 }
 
 /// The outcome that names a key's version. If the key was `seen` absent and may have been written since, that version stays.
-fn watched_version(first: &Arc<Shard>, database: u32, key: &[u8], seen: Option<u32>) -> Vec<u8> {
+fn watched_version(
+    server: &Server,
+    first: &Arc<Shard>,
+    database: u32,
+    key: &[u8],
+    seen: Option<u32>,
+) -> Vec<u8> {
     let shard = first.database(database);
     let slot = slot_of(key);
     let locked = shard.lock(&Needs::Slot(slot), shard.stamp.now());
     let is_untouched = |seen: &u32| {
         let version = format!("{}-absent-{seen}", first.history.lineage());
-        locked.is_absent(key) && locked.is_untouched_since(key, version.as_bytes())
+        locked.is_absent(key)
+            && (locked.is_untouched_since(key, version.as_bytes())
+                || server.forwarded_watches.lock().has_stayed_absent(shard, &locked, key, *seen))
     };
     let mut version = Vec::new();
     put_version(
         &mut version,
         seen.filter(|seen| !is_untouched(seen)).map_or(locked.stamp(key), KeyVersion::Absent),
     );
+    server.forwarded_watches.lock().begin(shard, &locked, key, Instant::now());
     drop(locked);
     if first.ownership.serves(slot) { Outcome::of(0, &version) } else { Outcome::Gone }.bytes()
 }

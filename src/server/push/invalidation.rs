@@ -46,6 +46,11 @@ impl Listener {
         }
     }
 
+    /// Whether it is promised the changes of all shards.
+    fn hears_all_shards(&self) -> bool {
+        self.is_standalone && self.tracking.scope == Scope::Broadcast
+    }
+
     fn is_at(&self, ports: Ports) -> bool {
         ports == Ports::All || self.is_standalone == (ports == Ports::Standalone)
     }
@@ -122,6 +127,8 @@ pub struct Invalidation {
     /// Slots that have moved, whose keys may still be remembered.
     moved: Mutex<Slots>,
     has_moved: Notify,
+    /// A connection of the standalone port has asked for broadcasts.
+    has_broadcast: Notify,
 }
 
 impl Invalidation {
@@ -138,6 +145,7 @@ impl Invalidation {
             sources: Mutex::default(),
             moved: Mutex::default(),
             has_moved: Notify::new(),
+            has_broadcast: Notify::new(),
         }
     }
 
@@ -216,6 +224,9 @@ impl Invalidation {
         let is_broken = told.is_none() && tracking.redirect != 0;
         let is_standalone = outbox.client().profile.lock().port.standalone;
         let listener = Listener { source, told, tracking, is_standalone };
+        if listener.hears_all_shards() {
+            self.has_broadcast.notify_one();
+        }
         listeners.enter(if is_broken { listener.lose_target() } else { Arc::new(listener) });
         self.has_standalone.store(listeners.standalone > 0, SeqCst);
     }
@@ -284,7 +295,23 @@ impl Invalidation {
         self.has_moved.notify_one();
     }
 
-    /// Waits until there are such slots.
+    /// Waits until a connection of the standalone port wants broadcasts. For one task.
+    pub async fn until_broadcasting(&self) {
+        while !self.listeners.read().by_id.values().any(|listener| listener.hears_all_shards()) {
+            self.has_broadcast.notified().await;
+        }
+    }
+
+    /// Tells those connections to drop everything.
+    pub fn flush_broadcasts(&self) {
+        for (_, listener) in self.listeners.read().in_order() {
+            if listener.hears_all_shards() {
+                listener.hear(None, Outbox::invalidate_all);
+            }
+        }
+    }
+
+    /// Waits until slots [have moved](Invalidation::note_moved).
     pub async fn slots_move(&self) {
         self.has_moved.notified().await;
     }

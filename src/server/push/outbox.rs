@@ -17,6 +17,7 @@ use slotcast_session::shared::clients::Client;
 use slotcast_shard::forwarding::messages::Series;
 use slotcast_tracking::backlog::{Backlog, Form};
 use slotcast_wire::reply::Proto;
+use tokio::time::Instant;
 
 use crate::server::push::amendments::Amendments;
 
@@ -39,6 +40,16 @@ struct Queues {
     proto: Proto,
     invalidations: Backlog,
     messages: Vec<u8>,
+    /// Set once a wait has found the invalidations queued.
+    hold: Option<Hold>,
+}
+
+/// How long invalidations have been held back by their connection's waits, which may be many short ones.
+pub struct Hold {
+    /// When they were first found, or a flush was last sent ahead of them.
+    pub since: Instant,
+    /// Whether one was.
+    pub was_flushed: bool,
 }
 
 /// There were too many messages: the connection is closed.
@@ -50,6 +61,7 @@ impl Queues {
     fn move_to(&mut self, form: Option<Form>, out: &mut Vec<u8>) {
         if let Some(form) = form {
             self.invalidations.write(form, out);
+            self.hold = None;
         }
         out.append(&mut self.messages);
         self.messages.shrink_to(KEEP_BYTES);
@@ -63,7 +75,12 @@ impl Queues {
 impl Outbox {
     /// The outbox of a connection, which is woken through its `client`.
     pub fn new(client: Arc<Client>) -> Self {
-        let queues = Queues { proto: Proto::Resp2, invalidations: Backlog::default(), messages: Vec::new() };
+        let queues = Queues {
+            proto: Proto::Resp2,
+            invalidations: Backlog::default(),
+            messages: Vec::new(),
+            hold: None,
+        };
         Self {
             client,
             queues: Mutex::new(queues),
@@ -155,10 +172,12 @@ impl Outbox {
         self.waiting.load(Ordering::Acquire)
     }
 
-    /// Whether the queued invalidations say that everything may have changed; `None`: there are none.
-    pub fn invalidations(&self) -> Option<bool> {
-        let invalidations = &self.queues.lock().invalidations;
-        (invalidations.is_everything() || invalidations.bytes() > 0).then(|| invalidations.is_everything())
+    /// Shows `review` the hold of the queued invalidations, and whether they include a flush. Returns its verdict; false if there are none.
+    pub fn review_hold(&self, now: Instant, review: impl FnOnce(&mut Hold, bool) -> bool) -> bool {
+        let Queues { invalidations, hold, .. } = &mut *self.queues.lock();
+        let has_flush = invalidations.is_everything();
+        (has_flush || invalidations.bytes() > 0)
+            && review(hold.get_or_insert(Hold { since: now, was_flushed: false }), has_flush)
     }
 
     /// Moves what is queued behind everything that is in `out`, invalidations in this form; whether there was anything.

@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use futures::future::join_all;
 use slotcast_base::id::GroupId;
+use slotcast_command::error::CommandError;
 use slotcast_keyspace::scan::{cursor_of_slot, slot_of_cursor};
+use slotcast_session::commands::debug::describe_object;
 use slotcast_session::state::transaction::Watched;
 use slotcast_shard::Shard;
 use slotcast_shard::asker::PieceReply;
@@ -21,6 +23,7 @@ use crate::server::connection::Connection;
 use crate::server::dispatch::afar::Afar;
 use crate::server::dispatch::piece::{first_request, propose};
 use crate::server::dispatch::step::Step;
+use crate::server::script::attendant::bytes_of;
 use crate::server::wait::frames::{elements, is_null, number};
 use crate::server::wait::pending::{Deferred, UNCERTAIN};
 
@@ -34,6 +37,7 @@ impl Connection {
             Afar::Sweep => self.sweep(&request).await,
             Afar::Kill => self.kill_anywhere(&request).await,
             Afar::Watch => self.watch_afar(&request).await,
+            Afar::Describe => self.describe_afar(request.as_args().at(2)).await,
         };
         ended.map(|reply| self.send_later(reply)).err().unwrap_or(Deferred::Answered)
     }
@@ -182,6 +186,42 @@ impl Connection {
             }
         }
         Ok(answer)
+    }
+
+    /// DEBUG OBJECT, out of the reads that tell the same.
+    async fn describe_afar(&mut self, key: &[u8]) -> Result<Vec<u8>, Deferred> {
+        let stand_in = self.dispatching(|dispatch| dispatch.relay_of(slot_of(key))).ok_or(Deferred::Again)?;
+        let ask = |[name, subcommand]: [&str; 2]| {
+            let request = OwnedArgs::from_iter([name.as_bytes(), subcommand.as_bytes(), key]);
+            stand_in.outbound.ask(&Errand::Read {
+                is_stamped: false,
+                is_tracked: false,
+                no_touch: false,
+                proto: Proto::Resp2,
+                database: self.session.database,
+                slots: Vec::new(),
+                requests: vec![request.encoded()],
+            })
+        };
+        let asked = [["OBJECT", "ENCODING"], ["MEMORY", "USAGE"], ["OBJECT", "IDLETIME"]].map(ask);
+        let mut answers = all_answered(asked.into()).await?;
+        if answers[0].starts_with(b"-") {
+            return Ok(answers.swap_remove(0));
+        }
+        if answers.iter().any(|answer| is_null(answer)) {
+            return Ok(bytes_of(&CommandError::NO_SUCH_KEY));
+        }
+        // Under an LFU policy no idle time is kept, and an error says so.
+        let figure = |answer: &[u8]| number(answer).and_then(|figure| figure.try_into().ok()).unwrap_or(0);
+        let encoding = String::from_utf8_lossy(&answers[0]);
+        let encoding = encoding.lines().nth(1).unwrap_or_default();
+        let text = describe_object(
+            encoding,
+            figure(&answers[1]),
+            figure(&answers[2]),
+            self.server.context.clock.now(),
+        );
+        Ok(format!("+{text}\r\n").into())
     }
 
     async fn watch_afar(&mut self, request: &OwnedArgs) -> Result<Vec<u8>, Deferred> {

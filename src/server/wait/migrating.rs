@@ -98,8 +98,14 @@ fn read_parcel(dispatch: &mut Dispatch<'_>, key: &[u8]) -> Result<Option<Parcel>
     Ok(parcel)
 }
 
-/// The same from the leader, for a node without a replica. A key that changes meanwhile is read again.
-async fn fetch_parcel(stand_in: &Shard, database: u32, key: &[u8]) -> Result<Option<Parcel>, Refusal> {
+/// The same from the leader, for a node without a replica. Its version, its TTL and its value are read in this order, so a change
+/// in between fails the removal. Where none follows, `is_checked` has such a key read again.
+async fn fetch_parcel(
+    stand_in: &Shard,
+    database: u32,
+    key: &[u8],
+    is_checked: bool,
+) -> Result<Option<Parcel>, Refusal> {
     let ask = async |errand: Errand<'_>| match stand_in.outbound.ask(&errand).await {
         Ok(PieceReply::Applied { bytes, refused, .. }) if refused.is_empty() => Ok(bytes),
         _ => Err(Refusal::Passing(Obstacle::Rejection)),
@@ -118,7 +124,7 @@ async fn fetch_parcel(stand_in: &Shard, database: u32, key: &[u8]) -> Result<Opt
         requests,
     };
     let bytes = ask(read).await?;
-    if ask(Errand::Watch(database, key)).await? != version {
+    if is_checked && ask(Errand::Watch(database, key)).await? != version {
         return Err(Refusal::Passing(Obstacle::Turn));
     }
     let mut frames = replies(&bytes).map(|reply| first_reply(reply).ok().flatten().map(|(frame, _)| frame));
@@ -155,7 +161,7 @@ impl Connection {
     async fn move_keys(&mut self, migration: &Migration) -> Result<usize, String> {
         let (mut target, mut found, mut refused) = (None, 0, None);
         for key in &migration.keys {
-            let Some(parcel) = self.pack(key).await? else { continue };
+            let Some(parcel) = self.pack(migration, key).await? else { continue };
             found += 1;
             let target = match &mut target {
                 Some(target) => target,
@@ -204,7 +210,7 @@ impl Connection {
             if refusal.is_some() || migration.copies || self.remove_unchanged(watched).await? {
                 return Ok(refusal);
             }
-            match self.pack(&key).await? {
+            match self.pack(migration, &key).await? {
                 Some(changed) => parcel = changed,
                 // Somebody has removed it meanwhile.
                 None => return target.ask(&[b"DEL", &key]).await,
@@ -215,16 +221,19 @@ impl Connection {
     }
 
     /// A key as it is now, if there is one.
-    async fn pack(&mut self, key: &[u8]) -> Result<Option<Parcel>, String> {
+    async fn pack(&mut self, migration: &Migration, key: &[u8]) -> Result<Option<Parcel>, String> {
+        // The copy of a key that changes all the time may get the TTL of the moment before.
+        let mut checks = if migration.copies { TRIES } else { 0 };
         loop {
             // In one turn, since that uses up what was confirmed.
             let found = self.dispatching(|dispatch| {
                 dispatch.relay_of(slot_of(key)).ok_or_else(|| read_parcel(dispatch, key))
             });
             let packed = match found {
-                Ok(stand_in) => fetch_parcel(&stand_in, self.session.database, key).await,
+                Ok(stand_in) => fetch_parcel(&stand_in, self.session.database, key, checks > 0).await,
                 Err(here) => here,
             };
+            checks = checks.saturating_sub(1);
             let obstacle = match packed {
                 Ok(parcel) => return Ok(parcel),
                 Err(Refusal::Lasting(error)) => return Err(error.0.into_owned()),

@@ -152,7 +152,7 @@ impl Awaited {
             | Task::ProposeAll
             | Task::Aside(_)
             | Task::Session(Verdict::Sleep(_) | Verdict::Migrate(_)) => work,
-            Task::Afar(Afar::Kill | Afar::Watch) | Task::Session(_) => held,
+            Task::Afar(Afar::Kill | Afar::Watch | Afar::Describe) | Task::Session(_) => held,
         }
     }
 

@@ -23,8 +23,8 @@ pub struct Place {
     pub(crate) timeout: Duration,
     /// There was nothing for it at first.
     pub(crate) has_waited: bool,
-    /// Its connection has begun to wait for it. Pushes interrupt that wait.
-    pub(crate) was_awaited: bool,
+    /// Its connection has sent pushes, and has yet to go on waiting.
+    pub(crate) has_let_pushes_pass: bool,
     /// Pushes were sent while its answer was on its way.
     pub(crate) is_overtaken: bool,
     /// It may have been passed over, and has yet to look at its keys again.
@@ -36,8 +36,8 @@ pub struct Place {
 impl Place {
     /// Its connection begins to wait, or has sent pushes and goes on.
     pub(crate) fn resume(&mut self) {
-        self.is_overtaken |= self.was_awaited && (self.answer.is_some() || !self.asks.is_empty());
-        self.was_awaited = true;
+        let is_answered = self.answer.is_some() || !self.asks.is_empty();
+        self.is_overtaken |= std::mem::take(&mut self.has_let_pushes_pass) && is_answered;
     }
 
     /// It was asked and has found nothing: it can be asked again, and may have been passed over.

@@ -58,7 +58,6 @@ impl Connection {
             }
             let recorded =
                 std::mem::replace(&mut self.recorded, Recorded { is_shown: false, is_split: true });
-            self.unsent_aside = Some(!output.is_empty());
             self.input.append(&requests, 0);
             while !self.input.is_empty() && !self.closing {
                 match self.interrupted.take().or_else(|| self.serve_unsent()) {
@@ -73,7 +72,6 @@ impl Connection {
             (self.input, self.session.replies, self.session.tracking.scope, self.runnable) =
                 (input, replies, scope, true);
             self.recorded = recorded;
-            self.unsent_aside = None;
             Some(std::mem::replace(&mut self.output, output)).filter(|_| !self.closing)
         }
         .boxed()

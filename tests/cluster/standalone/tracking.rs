@@ -2,7 +2,7 @@
 
 use slotcast_wire::frame::Frame;
 
-use super::{Plain, leader, start};
+use super::{Plain, leader, planned, start};
 use crate::import_cases::shown;
 use crate::nodes::{Cluster, NODES};
 
@@ -155,4 +155,49 @@ fn a_mirror_that_is_out_of_date_flushes_its_clients_caches() {
     reader.until_told("*");
     listener.until_told("*");
     cluster.signal(holder, "CONT");
+}
+
+#[test]
+fn a_flush_passes_whatever_holds_the_pushes_back() {
+    let flags = ["--cluster-copies", "2", "--durability", "memory", "--enable-debug-command", "yes"];
+    let cluster = start("tracking-held", &flags);
+    cluster.is_led_at_home();
+    // It never answers, so MIGRATE waits.
+    let target = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let migrate = format!("MIGRATE 127.0.0.1 {} a 0 600000", target.local_addr().unwrap().port());
+    let mut writer = Plain::at(&cluster, 0);
+    writer.says("SET a 1", "OK");
+    let mut trackers = Vec::new();
+    for (node, wait) in (0..NODES).flat_map(|node| [(node, "DEBUG SLEEP 600"), (node, &migrate)]) {
+        // A key that was read may be forgotten early, when a mirror begins. A broadcast comes in any case.
+        let mut tracker = Tracker::at(&cluster, node, "BCAST");
+        // Both arrive at once, so the wait has begun when the first reply leaves.
+        tracker.client.send(&format!("PING; {wait}"));
+        while tracker.take().is_none() {}
+        tracker.told.clear();
+        trackers.push(tracker);
+    }
+    writer.says("SET a 2", "OK");
+    for mut tracker in trackers {
+        tracker.until_told("*");
+    }
+}
+
+#[test]
+fn nodes_of_version_7_invalidate_each_relayed_read() {
+    let mut cluster = planned(NODES, "tracking-older", &[&PATIENT[..], &["--cluster-copies", "1"]].concat());
+    cluster.version = Some(7);
+    let cluster = cluster.serving();
+    cluster.is_led_at_home();
+    let holder = leader(&cluster, "a");
+    let mut writer = Plain::at(&cluster, holder);
+    writer.says("SET a 1", "OK");
+    let mut reader = Tracker::at(&cluster, holder + 1, "");
+    assert_eq!(reader.ask("GET a"), "1");
+    reader.until_told("a");
+    assert_eq!(reader.ask("EVAL_RO return~redis.call('get','a') 1 {a}"), "1");
+    reader.until_told("*");
+    let mut listener = Tracker::at(&cluster, holder + 1, "BCAST");
+    writer.says("SET a 2", "OK");
+    listener.until_told("a");
 }

@@ -3,6 +3,7 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use slotcast_base::time::Millis;
 use slotcast_command::error::CommandError;
 use slotcast_command::keys::object::encoding_of;
 use slotcast_command::spec::Flags;
@@ -37,16 +38,23 @@ const NOT_ALLOWED: CommandError = CommandError::text(
     "ERR DEBUG command not allowed. If the enable-debug-command option is set to \"local\", you can run it from a local connection, otherwise you need to set this option in the configuration file, and then restart the server.",
 );
 
+/// Whether `enable-debug-command` lets a client use it.
+pub fn is_allowed(session: &Session, context: &Context) -> bool {
+    match context.config.startup.enable_debug_command {
+        DebugAccess::Yes => true,
+        DebugAccess::Local => session.client.addr.ip().is_loopback(),
+        DebugAccess::No => false,
+    }
+}
+
 fn debug(
     session: &mut Session,
     context: &Context,
     args: Args<'_>,
     reply: &mut Reply<'_>,
 ) -> Result<Verdict, CommandError> {
-    match context.config.startup.enable_debug_command {
-        DebugAccess::Yes => {}
-        DebugAccess::Local if session.client.addr.ip().is_loopback() => {}
-        DebugAccess::Local | DebugAccess::No => return Err(NOT_ALLOWED),
+    if !is_allowed(session, context) {
+        return Err(NOT_ALLOWED);
     }
     match (args.at(1).to_ascii_lowercase().as_slice(), args.len()) {
         (b"sleep", 3) => {
@@ -140,9 +148,16 @@ fn object(
     let record = locked.live(key).ok_or(CommandError::NO_SUCH_KEY)?;
     let (encoding, length, idle) =
         (encoding_of(record), record.memory(), record.last_use().idle(now).unwrap_or(0) / 1000);
-    let used = (now / 1000).saturating_sub(idle) & 0xff_ffff;
-    reply.simple(&format!("Value at:0x0 refcount:1 encoding:{encoding} serializedlength:{length} lru:{used} lru_seconds_idle:{idle}"));
+    reply.simple(&describe_object(encoding, length as u64, idle, now));
     Ok(())
+}
+
+/// The reply of DEBUG OBJECT, for a record of so many bytes that has been `idle` for so many seconds.
+pub fn describe_object(encoding: &str, length: u64, idle: u64, now: Millis) -> String {
+    let used = (now / 1000).saturating_sub(idle) & 0xff_ffff;
+    format!(
+        "Value at:0x0 refcount:1 encoding:{encoding} serializedlength:{length} lru:{used} lru_seconds_idle:{idle}"
+    )
 }
 
 /// A reply of each type there is.

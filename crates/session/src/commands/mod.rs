@@ -5,7 +5,7 @@ pub mod client;
 pub mod client_tracking;
 pub mod config;
 pub mod connection;
-pub(crate) mod debug;
+pub mod debug;
 pub(crate) mod import;
 pub(crate) mod invalidations;
 pub(crate) mod keystats;

@@ -139,7 +139,7 @@ fn new_place(
         answer: None,
         timeout,
         has_waited: false,
-        was_awaited: false,
+        has_let_pushes_pass: false,
         is_overtaken: false,
         must_look: false,
         end: None,

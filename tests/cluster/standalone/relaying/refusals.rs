@@ -3,7 +3,7 @@
 use std::io::{BufRead, BufReader, Write};
 use std::net::{TcpListener, TcpStream};
 
-use slotcast_testkit::client::connect;
+use slotcast_testkit::client::{Client, connect};
 
 use super::{RELAY, with_a_relay};
 use crate::nodes::Cluster;
@@ -134,11 +134,51 @@ fn migrate_answers_once_when_a_script_holds_its_key() {
 }
 
 #[test]
+fn migrate_ends_although_its_key_changes_all_the_time() {
+    let cluster = with_a_relay("busy-migrate");
+    let target = TcpListener::bind("127.0.0.1:0").unwrap();
+    let request = format!("MIGRATE 127.0.0.1 {} k 0 60000", target.local_addr().unwrap().port());
+    let [mut writer, mut steady, _, mut mover] = clients(&cluster);
+    writer.says("SET k 1", "OK");
+    let (stop, stopped) = std::sync::mpsc::channel::<()>();
+    let steady = std::thread::spawn(move || {
+        while stopped.try_recv() == Err(std::sync::mpsc::TryRecvError::Empty) {
+            steady.ask("INCR k");
+        }
+    });
+    let hits = writer.0.figure("stats", "keyspace_hits");
+    mover.send(&request);
+    let mut target = Client::over(await_restore(&target));
+    let mut restores = 0;
+    loop {
+        restores += 1;
+        // The steady writer may have had no turn.
+        writer.ask("INCR k");
+        target.stream.write_all(b"+OK\r\n").unwrap();
+        if crate::import_cases::shown(&target.frame().unwrap()) == "[DEL k]" {
+            break;
+        }
+    }
+    target.stream.write_all(b":1\r\n").unwrap();
+    assert_eq!((mover.next(), restores), ("-ERR".into(), 16));
+    drop(stop);
+    steady.join().unwrap();
+    let reads = writer.0.figure("stats", "keyspace_hits") - hits;
+    assert_eq!(reads, 2 * (restores + 1), "a PTTL and a DUMP for each try, and no further ones");
+    writer.says("EXISTS k", "1");
+}
+
+#[test]
 fn an_absent_key_s_watch_fails_only_for_that_key() {
     let cluster = with_a_relay("absent-watch");
     let mut other = Plain::at(&cluster, 0);
     for mut client in clients(&cluster) {
-        for (meanwhile, expected) in [("SET {k}n 1; DEL {k}n", "[1]"), ("SET k 1; DEL k", "(nil)")] {
+        for (meanwhile, expected) in [
+            ("SET {k}n 1; DEL {k}n", "[1]"),
+            ("SET k 1; DEL k", "(nil)"),
+            ("SET {k}n 1; FLUSHALL", "[1]"),
+            ("SET k 1; FLUSHALL", "(nil)"),
+        ] {
             client.says("DEL k; WATCH k", "0; OK");
             other.ask(meanwhile);
             client.says("MULTI; INCR k; EXEC", &format!("OK; QUEUED; {expected}"));
