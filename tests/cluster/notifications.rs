@@ -134,11 +134,13 @@ fn a_plain_subscriber_hears_the_same_at_a_node_with_a_replica_and_at_one_without
         let mut client = Connection::open(port);
         for (request, events) in [
             ("EXISTS k", &["keymiss"][..]),
+            ("GETDEL k", &["keymiss"]),
+            ("MULTI\r\nEXISTS k\r\nSET k 0\r\nEXEC", &["keymiss", "set"]),
             ("SET k 1", &["set"]),
             ("EVAL \"redis.call('incr', KEYS[1])\" 1 k", &["incrby"]),
             ("PEXPIRE k 100", &["expire", "expired"]),
         ] {
-            client.ask(request);
+            client.lines(request);
             for subscriber in &mut subscribers {
                 let heard = Vec::from_iter(events.iter().map(|_| subscriber.array().remove(2)));
                 assert_eq!(heard, events, "{request}");

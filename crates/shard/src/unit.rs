@@ -96,7 +96,7 @@ impl Shard {
         if lookups.misses > 0 && self.observer.wants_events(true) {
             locked.events.note(true);
             note_misses(command, &mut locked, args);
-            self.observer.announce(self.keyspace.number, true, &locked.events.take());
+            self.observer.announce_unlogged(self.keyspace.number, &locked.events.take());
         }
         lookups
     }
@@ -150,6 +150,7 @@ impl Shard {
                 is_answered && is_affordable(&locked, (command, *args), occasion, reply.mark() - start);
             // An entry's EVAL_RO changes which texts are known.
             if are_apart && !is_answered && !command.may_change(*args) && !command.runs_scripts() {
+                note_misses(command, &mut locked, *args);
                 continue;
             }
             if !command.is_write() {
@@ -211,7 +212,10 @@ impl Shard {
         locked.publish_counts();
         let events = locked.events.take();
         if !events.is_empty() {
-            self.observer.announce(self.keyspace.number, occasion.here, &events);
+            match occasion.index {
+                None if occasion.here => self.observer.announce_unlogged(self.keyspace.number, &events),
+                _ => self.observer.announce(self.keyspace.number, occasion.here, &events),
+            }
         }
         if !locked.messages.is_empty() {
             self.observer.publish(occasion.here, &locked.messages);

@@ -8,7 +8,8 @@
 //! before its subscribers have read them. Where a snapshot lets a copy skip some, the subscribers that miss them are closed.
 //! Subscribers at the standalone port know of no other nodes, so for them the scope is always `cluster`.
 //!
-//! Only nodes that [listen](crate::server::push::listeners) are sent any. No log has a read, so its `keymiss` goes to the other replicas too.
+//! Only nodes that [listen](crate::server::push::listeners) are sent any. The `keymiss` of a read that is in no log goes to the other
+//! replicas too.
 //!
 //! What scripts in entries of rules before 5 publish goes the same way.
 //!
@@ -98,21 +99,35 @@ impl Notifications {
                 )
     }
 
-    /// Announces what happened to keys of a shard's database.
+    /// Announces what a log entry did to keys of a shard's database.
     pub fn announce(&self, shard: GroupId, database: u32, here: bool, events: &[Occurrence]) {
+        self.announce_except(Some(shard), shard, database, here, events);
+    }
+
+    /// Announces the events of a request that is in no log.
+    pub fn announce_unlogged(&self, shard: GroupId, database: u32, events: &[Occurrence]) {
+        self.announce_except(self.except(shard, true), shard, database, true, events);
+    }
+
+    fn announce_except(
+        &self,
+        except: Option<GroupId>,
+        shard: GroupId,
+        database: u32,
+        here: bool,
+        events: &[Occurrence],
+    ) {
         let wanted = self.wanted.load(Ordering::Relaxed);
         let everywhere = wanted & EVERYWHERE != 0;
         let batch = |is_for_all| {
             let batch = messages(letters(wanted), database, events, is_for_all);
             (!batch.is_empty()).then_some(batch)
         };
-        if here {
-            let except = self.except(shard, events.iter().all(|one| one.event.class == Class::Miss));
-            if self.is_heard_elsewhere(topic(everywhere), except)
-                && let Some(batch) = batch(everywhere)
-            {
-                self.publisher.send(To::Notified(topic(everywhere), except), batch);
-            }
+        if here
+            && self.is_heard_elsewhere(topic(everywhere), except)
+            && let Some(batch) = batch(everywhere)
+        {
+            self.publisher.send(To::Notified(topic(everywhere), except), batch);
         }
         if self.publisher.subscribers().listens()
             && (here || !self.is_leaving(shard))
@@ -170,10 +185,10 @@ impl Notifications {
         view.topology.shards.get(&shard).is_some_and(|shard| shard.leaving.contains_key(&view.me))
     }
 
-    /// The shard whose replicas need not be sent its events, because they find them in their logs. They find no misses there.
-    fn except(&self, shard: GroupId, are_misses: bool) -> Option<GroupId> {
+    /// The shard whose replicas need not be sent its events, because they find them in their logs.
+    fn except(&self, shard: GroupId, may_be_unlogged: bool) -> Option<GroupId> {
         let has_topics = |view: &Arc<ArcSwap<View>>| view.load().topology.version >= version::LISTENER_TOPICS;
-        (!are_misses || !self.view.get().is_some_and(has_topics)).then_some(shard)
+        (!may_be_unlogged || !self.view.get().is_some_and(has_topics)).then_some(shard)
     }
 
     /// Whether [`To::Notified`] would include any node.
@@ -181,9 +196,6 @@ impl Notifications {
         let Some(view) = self.view.get().map(|view| view.load()) else { return false };
         let topology = &view.topology;
         let replicas = except.and_then(|shard| topology.shards.get(&shard)).map(|shard| &shard.copies);
-        if replicas.is_some_and(|replicas| topology.nodes.keys().eq(replicas.keys())) {
-            return false;
-        }
         let any_lacks =
             |nodes: &[NodeId]| nodes.iter().any(|id| replicas.is_none_or(|all| !all.contains_key(id)));
         let announcements = self.publisher.listeners.consult([topic], Instant::now());

@@ -116,6 +116,10 @@ impl Observer for Observed {
         self.notifications.announce(self.shard, database, here, events);
     }
 
+    fn announce_unlogged(&self, database: u32, events: &[Occurrence]) {
+        self.notifications.announce_unlogged(self.shard, database, events);
+    }
+
     fn publish(&self, here: bool, messages: &[Publication]) {
         if here {
             self.notifications.publish(messages);
