@@ -214,6 +214,21 @@ fn an_acknowledged_subscription_misses_nothing_whichever_nodes_stop_and_start() 
 }
 
 #[test]
+fn a_script_is_answered_when_the_listeners_have_all_its_sharded_messages() {
+    let cluster = planned(NODES, "pubsub-script", &["--durability", "memory"]).serving();
+    let [near, far] = [0, 1].map(|n| cluster.ports[n] + OFFSET);
+    let mut subscriber = Connection::subscribed(far, "SSUBSCRIBE news");
+    let mut follower = Connection::open(far);
+    let script = "for n = 1, 500 do redis.call('spublish', 'news', n) end \
+        return redis.call('spublish', 'unheard', 'x')";
+    assert_eq!(ask(near, &["EVAL", script, "0"]).unwrap(), ":0");
+    assert_eq!(follower.ask("SPUBLISH news 501"), ":1");
+    for n in 1..=501 {
+        assert_eq!(subscriber.array(), ["smessage", "news", &n.to_string()]);
+    }
+}
+
+#[test]
 fn a_shard_channels_subscriber_goes_on_hearing_when_its_nodes_replica_is_taken_away() {
     let cluster = Cluster::start("pubsub-stays", &["--durability", "memory", "--cluster-shards", "1"]);
     cluster.is_arranged_everywhere();

@@ -16,6 +16,8 @@ use crate::server::push::receipt::Confirmation;
 pub enum Amendment {
     /// A message, which has had so many receivers here.
     Message(usize, Confirmation),
+    /// Messages of scripts, whose receivers no reply counts: any number, and all that went out before the wait begins.
+    Uncounted,
     /// A request for all nodes, and this node's reply to it.
     AllNodes(OwnedArgs, Vec<u8>),
     /// CLIENT TRACKING with a REDIRECT to no connection of this node.
@@ -42,12 +44,12 @@ impl Amendments {
         self.count.fetch_add(1, Ordering::Release);
     }
 
-    /// One more for messages whose receivers no reply counts. It has to cover all that have gone out so far, as it replaces the last
-    /// such one: a script may publish any number.
-    pub fn add_uncounted(&self, confirmation: Confirmation) {
+    /// A script has published a message. One amendment stands for all such.
+    pub fn add_uncounted(&self) {
         let mut open = self.open.lock();
-        open.pop_if(|last| matches!(last, (None, Amendment::Message(..))));
-        open.push((None, Amendment::Message(0, confirmation)));
+        if !open.iter().any(|(_, amendment)| matches!(amendment, Amendment::Uncounted)) {
+            open.push((None, Amendment::Uncounted));
+        }
         self.count.fetch_add(1, Ordering::Release);
     }
 
@@ -59,7 +61,10 @@ impl Amendments {
 
     /// Whether all are messages.
     pub fn are_messages(&self) -> bool {
-        self.open.lock().iter().all(|(_, amendment)| matches!(amendment, Amendment::Message(..)))
+        self.open
+            .lock()
+            .iter()
+            .all(|(_, amendment)| matches!(amendment, Amendment::Message(..) | Amendment::Uncounted))
     }
 
     /// So many bytes were put in front of the replies.

@@ -174,12 +174,9 @@ impl<N: Borrow<Server>, S: Borrow<Session>> Client<N, S> {
         let server = self.server.borrow();
         match self.send(args) {
             // At the standalone port the script's reply waits for its messages, as that of PUBLISH does.
-            Ok((_, Some(elsewhere))) => {
+            Ok((_, Some(_))) => {
                 if let Some(outbox) = server.publisher.outbox(self.session.borrow().client.id) {
-                    // A sharded message does not follow the earlier ones to every node.
-                    let all =
-                        if message_of(args).sharded { server.publisher.confirm_all() } else { elsewhere };
-                    outbox.amendments.add_uncounted(all);
+                    outbox.amendments.add_uncounted();
                 }
             }
             Ok((_, None)) => {}

@@ -68,6 +68,10 @@ impl Connection {
                 reply.integer((here as i64).saturating_add_unsigned(delivery.receivers));
                 return Some(());
             }
+            Amendment::Uncounted => {
+                self.server.publisher.confirm_all().await.ok()?;
+                return self.until_in_majority().await;
+            }
             Amendment::Subscription(generation) => {
                 self.server.publisher.subscribers().interest().until_confirmed(generation).await;
                 return Some(());
