@@ -19,7 +19,8 @@ use slotcast_event_loop::class::Class;
 use slotcast_event_loop::spawn;
 use slotcast_net::bus::{Bus, UNREACHABLE_AFTER};
 use slotcast_session::pubsub::interest::Interest;
-use slotcast_session::pubsub::topics::Topic;
+use slotcast_session::pubsub::topics::{Topic, Topics};
+use slotcast_topology::Topology;
 use slotcast_topology::view::View;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep_until};
@@ -62,8 +63,9 @@ async fn announce(
     publisher: Arc<Publisher>,
 ) {
     let interest = publisher.subscribers().interest();
-    let mut announcer = Announcer::new(rand::random(), bus.begun());
+    let mut announcer = Announcer::new(rand::random());
     let mut next_sweep = None;
+    let mut topology = None;
     loop {
         let now = Instant::now();
         if next_sweep.take_if(|due| *due <= now).is_some() {
@@ -72,6 +74,10 @@ async fn announce(
         }
         if interest.needs_sweep() {
             next_sweep.get_or_insert(now + SWEEP_INTERVAL);
+        }
+        let current = view.load().topology.clone();
+        if !topology.replace(current.clone()).is_some_and(|former| Arc::ptr_eq(&former, &current)) {
+            interest.fit(current.nodes.len(), subscribable(&current, bus.me()));
         }
         let may_poll = |node| !bus.find(node).is_err_and(|silence| silence > UNREACHABLE_AFTER);
         announcer.expect(&view.load(), may_poll);
@@ -94,10 +100,20 @@ async fn announce(
     }
 }
 
+/// The slots whose shard channels a client may subscribe to at a node.
+fn subscribable(topology: &Topology, id: NodeId) -> Topics {
+    if topology.nodes.get(&id).is_some_and(|node| !node.standalone.are_none()) {
+        return Topics::from_iter([Topic::ANY_SLOT]);
+    }
+    let held = topology.shards.iter().filter(|(_, shard)| shard.copies.contains_key(&id));
+    held.flat_map(|(shard, _)| topology.slots.slots_of(*shard)).map(Topic::slot).collect()
+}
+
 /// What is known of the nodes that have polled this one.
 struct Announcer {
     process: u64,
-    started: Instant,
+    /// All subscriptions that this process has acknowledged. A node that is new here has had no part in them.
+    acknowledged: Option<Skipped>,
     pollers: BTreeMap<NodeId, Poller>,
     /// The newest generation that was encoded, and its answer.
     encoded: Option<(u64, Bytes)>,
@@ -124,8 +140,8 @@ struct Skipped {
 }
 
 impl Announcer {
-    fn new(process: u64, started: Instant) -> Announcer {
-        Announcer { process, started, pollers: BTreeMap::new(), encoded: None }
+    fn new(process: u64) -> Announcer {
+        Announcer { process, acknowledged: None, pollers: BTreeMap::new(), encoded: None }
     }
 
     /// Has subscriptions wait for the first poll of each member that `may_poll`.
@@ -135,7 +151,7 @@ impl Announcer {
         }
         for id in view.topology.nodes.keys().filter(|id| **id != view.me) {
             if !self.pollers.contains_key(id) && may_poll(*id) {
-                let skipped = Some(Skipped { since: self.started, generation: 0 });
+                let skipped = self.acknowledged;
                 self.pollers.insert(
                     *id,
                     Poller { open: None, confirmed: 0, deadline: None, is_given_up: false, skipped },
@@ -147,13 +163,12 @@ impl Announcer {
     /// Takes a poll while `newest` is this node's generation. Returns the topics whose subscribers have missed messages.
     fn take(&mut self, Call { from, poll, answer }: Call, newest: u64, now: Instant) -> BTreeSet<Topic> {
         let named = poll.edition.filter(|it| it.process == self.process).map(|it| it.generation);
-        // A node that is new here may have gone by the topics of an earlier process until now.
-        let first = Some(Skipped { since: self.started, generation: newest });
         let former = self.pollers.remove(&from);
-        let skipped = former.map_or(first, |former| former.skipped);
+        let skipped = former.map_or(self.acknowledged, |former| former.skipped);
         let poller = Poller {
             open: Some((answer, named)),
-            confirmed: named.unwrap_or(newest),
+            // The topics of an earlier process confirm nothing.
+            confirmed: poll.edition.map_or(newest, |_| named.unwrap_or(0)),
             deadline: None,
             is_given_up: false,
             skipped: skipped.filter(|skipped| named.is_none_or(|named| named < skipped.generation)),
@@ -179,8 +194,10 @@ impl Announcer {
         let awaited = || self.pollers.values().filter(|poller| !poller.is_given_up);
         let confirmed = awaited().map(|poller| poller.confirmed).fold(newest, u64::min);
         let deadline = awaited().filter_map(|poller| poller.deadline).min();
-        for poller in self.pollers.values_mut().filter(|poller| poller.confirmed < confirmed) {
-            let skipped = poller.skipped.get_or_insert(Skipped { since: now, generation: confirmed });
+        let behind = self.pollers.values_mut().filter(|poller| poller.confirmed < confirmed);
+        let of_strangers = (confirmed > 0).then_some(&mut self.acknowledged);
+        for skipped in behind.map(|poller| &mut poller.skipped).chain(of_strangers) {
+            let skipped = skipped.get_or_insert(Skipped { since: now, generation: confirmed });
             skipped.generation = skipped.generation.max(confirmed);
         }
         interest.confirm(confirmed);
@@ -221,7 +238,7 @@ mod tests {
         /// The other node goes by generation 0. Returns its open poll too.
         fn polled() -> (Node, oneshot::Receiver<Bytes>) {
             let now = Instant::now();
-            let mut node = Node { announcer: Announcer::new(7, now), registry: Registry::default(), now };
+            let mut node = Node { announcer: Announcer::new(7), registry: Registry::default(), now };
             let (mut first, _) = node.poll(None, &[]);
             let (open, _) = node.poll(answered(&mut first), &[]);
             (node, open)
@@ -305,23 +322,25 @@ mod tests {
     #[test]
     fn a_member_that_answers_is_waited_for_until_its_first_poll() {
         let now = Instant::now();
-        let mut node = Node { announcer: Announcer::new(7, now), registry: Registry::default(), now };
+        let mut node = Node { announcer: Announcer::new(7), registry: Registry::default(), now };
         let [answering, dead, me] = [1, 2, 3].map(|n| NodeId::from_bytes([n; 20]));
         let member = |id| (id, slotcast_topology::Node::new("h", 1, ([127, 0, 0, 1], 1).into()));
         let nodes = [answering, dead, me].map(member).into();
-        let topology =
-            slotcast_topology::Topology { nodes, version: version::LISTENER_TOPICS, ..Default::default() };
+        let topology = Topology { nodes, version: version::LISTENER_TOPICS, ..Default::default() };
         node.announcer.expect(&View::new(me, topology.into()), |id| id != dead);
         let generation = node.subscribe(b"a");
         assert!(!node.acknowledges(generation));
-        let _open = node.poll(None, &[]);
+        node.wait(Duration::from_millis(100));
+        let (mut open, _) = node.poll(None, &[]);
         assert!(node.acknowledges(generation));
+        let (_open, missed) = node.poll(answered(&mut open), &[(topic(b"a"), 50)]);
+        assert_eq!(missed, 0, "what it withheld came before the acknowledgement");
     }
 
     #[test]
     fn an_edition_from_before_a_restart_confirms_nothing_and_is_answered_at_once() {
         let now = Instant::now();
-        let mut node = Node { announcer: Announcer::new(7, now), registry: Registry::default(), now };
+        let mut node = Node { announcer: Announcer::new(7), registry: Registry::default(), now };
         let generation = node.subscribe(b"a");
         assert!(node.acknowledges(generation));
         node.wait(Duration::from_millis(100));

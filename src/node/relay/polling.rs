@@ -31,6 +31,7 @@ pub async fn follow(
     // For each other node, where it answers.
     let mut peers = BTreeMap::<NodeId, watch::Sender<Option<Peer>>>::new();
     let mut pollers = FuturesUnordered::new();
+    let mut former = view.load().topology.clone();
     loop {
         changes.mark_unchanged();
         let view = view.load_full();
@@ -39,12 +40,16 @@ pub async fn follow(
         for (id, node) in view.topology.nodes.iter().filter(|(id, _)| has_topics && **id != view.me) {
             let peer = (!view.unreachable.contains(id)).then_some(Peer { node: Some(*id), addr: node.bus });
             let sender = peers.entry(*id).or_insert_with(|| {
+                if !former.nodes.contains_key(id) {
+                    listeners.meet(*id, Instant::now());
+                }
                 let (sender, receiver) = watch::channel(peer);
                 pollers.push(Poller { bus: &bus, listeners: &listeners, node: *id }.run(receiver));
                 sender
             });
             sender.send_if_modified(|known| std::mem::replace(known, peer) != peer);
         }
+        former = view.topology.clone();
         drop(view);
         tokio::select! {
             biased;
@@ -90,11 +95,12 @@ impl Poller<'_> {
         loop {
             let ages = withheld.iter().map(|(topic, last)| (*topic, last.elapsed().as_millis() as u64));
             let poll = Poll { edition, withheld: ages.collect() };
+            let asked = Instant::now();
             let answer = self.bus.submit(peer, Lane::Control, TOPICS_SERVICE, poll.encode()).await;
             let Some((newest, topics)) = answer.ok().and_then(|answer| decode_answer(&answer).ok()) else {
                 return;
             };
-            *withheld = self.listeners.learn(self.node, topics, Instant::now());
+            *withheld = self.listeners.learn(self.node, topics, asked);
             edition = Some(newest);
         }
     }

@@ -18,17 +18,13 @@ use tokio::time::Instant;
 #[derive(Clone)]
 pub struct Announced {
     topics: Arc<Topics>,
-    received: Instant,
+    /// When the poll that brought them was sent. The node has acknowledged no other topic before, however late the answer was read.
+    asked: Instant,
     /// Since when the node may have added topics that this one has not heard of.
     outdated: Option<Instant>,
 }
 
 impl Announced {
-    /// Whether the node has named this very topic.
-    pub fn names(&self, topic: Topic) -> bool {
-        self.topics.contains(topic)
-    }
-
     /// Whether the node may have subscribers of a topic.
     pub fn may_listen(&self, topic: Topic) -> bool {
         self.outdated.is_some() || self.topics.covers(topic)
@@ -69,14 +65,23 @@ impl Listeners {
         self.announcements.load()
     }
 
-    /// Takes a node's topics. Returns the new ones of which a message may have been withheld from it, each with the latest such time.
-    pub fn learn(&self, node: NodeId, topics: Topics, now: Instant) -> Vec<(Topic, Instant)> {
+    /// A node has appeared in this one's topology. It may have been serving subscribers already, and was sent no message so far.
+    pub fn meet(&self, node: NodeId, now: Instant) {
+        if self.last_messages.iter().any(|last| last.load(SeqCst) > 0) {
+            let nothing = Announced { topics: Arc::default(), asked: self.begun, outdated: Some(now) };
+            self.change(|all| all.insert(node, nothing));
+        }
+    }
+
+    /// Takes a node's topics, for which it was `asked` then. Returns the new ones of which a message may have been withheld from it,
+    /// each with the latest such time.
+    pub fn learn(&self, node: NodeId, topics: Topics, asked: Instant) -> Vec<(Topic, Instant)> {
         let topics = Arc::new(topics);
-        let announced = Announced { topics: topics.clone(), received: now, outdated: None };
+        let announced = Announced { topics: topics.clone(), asked, outdated: None };
         let Some(former) = self.change(|all| all.insert(node, announced)) else { return Vec::new() };
         let withheld = |topic: Topic| {
             let last = self.begun + Duration::from_millis(self.last_messages[topic.index()].load(SeqCst));
-            (last > former.received).then(|| (topic, former.outdated.map_or(last, |since| since.min(last))))
+            (last > former.asked).then(|| (topic, former.outdated.map_or(last, |since| since.min(last))))
         };
         topics.added_to(&former.topics).into_iter().filter_map(withheld).collect()
     }
@@ -123,5 +128,34 @@ mod tests {
         assert!(listeners.consult([late], at(40))[&NODE].may_listen(late));
         let all = Topics::from_iter([early, withheld, heard, late]);
         assert_eq!(listeners.learn(NODE, all, at(50)), [(withheld, at(21)), (late, at(30))]);
+    }
+
+    #[test]
+    fn a_node_is_told_of_the_messages_from_before_it_was_known() {
+        let begun = Instant::now();
+        let at = |millis| begun + Duration::from_millis(millis);
+        let [used, unused] = [1, 2].map(Topic::slot);
+        let listeners = Listeners::new(begun);
+        listeners.consult([used], at(5));
+        listeners.meet(NODE, at(10));
+        assert!(listeners.consult([used], at(20))[&NODE].may_listen(used));
+        assert_eq!(listeners.learn(NODE, Topics::from_iter([used, unused]), at(30)), [(used, at(10))]);
+
+        let started = Listeners::new(begun);
+        started.meet(NODE, at(10));
+        started.consult([used], at(20));
+        assert_eq!(started.learn(NODE, Topics::from_iter([used]), at(30)), []);
+    }
+
+    #[test]
+    fn a_message_that_was_withheld_while_an_answer_lay_unread_is_reported_with_the_next() {
+        let begun = Instant::now();
+        let at = |millis| begun + Duration::from_millis(millis);
+        let [first, second] = [1, 2].map(Topic::slot);
+        let listeners = Listeners::new(begun);
+        listeners.learn(NODE, Topics::default(), at(0));
+        listeners.consult([second], at(2000));
+        assert_eq!(listeners.learn(NODE, Topics::from_iter([first]), at(10)), []);
+        assert_eq!(listeners.learn(NODE, Topics::from_iter([first, second]), at(2010)), [(second, at(2001))]);
     }
 }

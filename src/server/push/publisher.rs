@@ -138,6 +138,9 @@ pub enum To {
     All,
     /// Those that may listen to the shard channels of this slot.
     Slot(u16),
+    /// The same, and the nodes with a replica of the slot, which find the message in their logs. Each has to note it as delivered now,
+    /// or a client that subscribes before the replica applies it would hear it behind later messages.
+    LoggedSlot(u16),
     /// Those that may listen to a topic of keyspace notifications, except the nodes with a replica of this shard.
     Notified(Topic, Option<GroupId>),
     /// This one.
@@ -149,7 +152,7 @@ impl To {
     pub fn topic(self) -> Option<Topic> {
         match self {
             To::All | To::Node(_) => None,
-            To::Slot(slot) => Some(Topic::slot(slot)),
+            To::Slot(slot) | To::LoggedSlot(slot) => Some(Topic::slot(slot)),
             To::Notified(topic, _) => Some(topic),
         }
     }
@@ -163,15 +166,15 @@ impl To {
         match self {
             To::All => true,
             To::Node(node) => node == *id,
-            To::Slot(slot) => {
-                // A subscriber stays where it is when the slot or the replica moves away.
-                let may_have_stayed = announced
-                    .map_or(topology.version >= version::LISTENER_TOPICS, |announced| {
-                        announced.names(Topic::slot(slot))
-                    });
-                let takes_subscribers =
-                    || is_standalone() || topology.slots.owner(slot).is_some_and(has_replica);
-                may_have_stayed || may_listen(Topic::slot(slot)) && takes_subscribers()
+            To::Slot(slot) | To::LoggedSlot(slot) if topology.version < version::LISTENER_TOPICS => {
+                is_standalone() || topology.slots.owner(slot).is_some_and(has_replica)
+            }
+            To::Slot(slot) => may_listen(Topic::slot(slot)),
+            To::LoggedSlot(slot) => {
+                let shard = topology.slots.owner(slot).and_then(|shard| topology.shards.get(&shard));
+                may_listen(Topic::slot(slot))
+                    || shard
+                        .is_some_and(|shard| shard.copies.contains_key(id) || shard.leaving.contains_key(id))
             }
             To::Notified(topic, except) => {
                 may_listen(topic)
@@ -279,7 +282,11 @@ impl Publisher {
             if message.encoded_len() > MAX_MESSAGE {
                 return Err(TOO_LONG);
             }
-            let to = if message.sharded { To::Slot(slot_of(message.channel)) } else { To::All };
+            let to = match (message.sharded, id) {
+                (false, _) => To::All,
+                (true, None) => To::Slot(slot_of(message.channel)),
+                (true, Some(_)) => To::LoggedSlot(slot_of(message.channel)),
+            };
             self.queue(Outgoing { to, messages: encoded(message, id), receipt });
         }
         Ok((self.deliver_in_order(message, id), confirmation))
@@ -467,7 +474,9 @@ impl Publisher {
 
 #[cfg(test)]
 mod tests {
+    use slotcast_session::pubsub::topics::Topics;
     use slotcast_session::shared::clients::Clients;
+    use slotcast_shard::forwarding::messages::Series;
     use slotcast_tracking::backlog::Form;
 
     use super::*;
@@ -521,5 +530,42 @@ mod tests {
         assert_eq!(publisher.receive(b"no messages", Millis::MAX, drop), Err(Malformed));
         let long = vec![0; MAX_MESSAGE];
         assert!(publisher.publish(Message { payload: &long, ..message }).is_err());
+    }
+
+    #[tokio::test]
+    async fn a_sharded_message_goes_to_whoever_may_listen_and_a_logged_one_to_the_replicas_too() {
+        let nodes = [1, 2, 3].map(|n| NodeId::from_bytes([n; 20]));
+        let [replica, other, silent] = nodes;
+        let (shard, copies) = (GroupId(1), [(replica, Default::default())].into());
+        let (following, leaving, arranged, founders, leadership) = Default::default();
+        let mut topology = Topology { version: version::LISTENER_TOPICS, ..Default::default() };
+        topology.slots.assign(slot_of(b"news"), shard);
+        topology.shards.insert(
+            shard,
+            slotcast_topology::Shard {
+                home: replica,
+                copies,
+                following,
+                leaving,
+                arranged,
+                founders,
+                leadership,
+            },
+        );
+        let (publisher, traffic) = publisher(true);
+        let (mut traffic, now) = (traffic.expect("a cluster's"), Instant::now());
+        for node in nodes {
+            publisher.listeners.learn(node, Topics::default(), now);
+        }
+        publisher.listeners.distrust(silent, now);
+        let message = Message { sharded: true, channel: b"news", payload: b"hi" };
+        let logged = MessageId { series: Series::default(), nth: 0 };
+        for (id, expected) in [(None, [false, false, true]), (Some(logged), [true, false, true])] {
+            publisher.publish_for(message, false, id).expect("a short message");
+            let to = traffic.outgoing.next(1).await.expect("a message")[0].to;
+            let announced = publisher.listeners.consult(to.topic(), now);
+            let is_sent = |node| to.includes(&topology, &node, announced.get(&node));
+            assert_eq!([replica, other, silent].map(is_sent), expected);
+        }
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! Each change of the set begins a *generation*. A subscription is acknowledged once the other nodes have confirmed a generation
 //! that has its topic. Two rules keep churn from making generations: a topic outlasts its last subscriber by a [sweep](Interest::sweep)
-//! or two, and a node where topics come fast asks for [any slot](Topic::ANY_SLOT) until that is over.
+//! or two, and a node where topics come fast asks for all slots that it takes subscribers for, until that *rush* is over.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,10 @@ use tokio::sync::{Notify, watch};
 
 use crate::pubsub::topics::{Topic, Topics};
 
-/// New topics between two sweeps that each get a generation. With more, the node asks for any slot.
+/// New topics between two sweeps that the nodes may announce together. Each costs every other node a poll.
+const NEW_TOPICS_IN_CLUSTER: usize = 256;
+/// Bounds of one node's share of them. With more new topics than its share, a rush begins.
+const MIN_NEW_TOPICS: usize = 2;
 const MAX_NEW_TOPICS: usize = 32;
 
 /// Shared by the connections, which add and remove topics, and the task that announces them.
@@ -26,11 +29,19 @@ pub struct Interest {
 struct State {
     topics: BTreeMap<Topic, Held>,
     generation: u64,
-    /// The generation since which the node asks for any slot.
-    any_slot_since: Option<u64>,
+    /// In a rush: the generation since which the node asks for all of `subscribable`.
+    rush_since: Option<u64>,
+    subscribable: Topics,
+    nodes: usize,
     /// Topics that were added since the last sweep.
     new_topics: usize,
     needs_sweep: bool,
+}
+
+impl State {
+    fn has_many_new_topics(&self) -> bool {
+        self.new_topics > (NEW_TOPICS_IN_CLUSTER / self.nodes.max(1)).clamp(MIN_NEW_TOPICS, MAX_NEW_TOPICS)
+    }
 }
 
 struct Held {
@@ -42,6 +53,16 @@ struct Held {
 }
 
 impl Interest {
+    /// Takes the number of the cluster's nodes, and the slots that this one takes subscribers for. For the task that announces.
+    pub fn fit(&self, nodes: usize, subscribable: Topics) {
+        let mut state = self.state.lock();
+        if state.rush_since.is_some() && state.subscribable != subscribable {
+            state.generation += 1;
+            state.rush_since = Some(state.generation);
+        }
+        (state.nodes, state.subscribable) = (nodes, subscribable);
+    }
+
     /// Counts a subscription. Returns the generation that has to be confirmed before it is acknowledged.
     pub(crate) fn add(&self, topic: Topic) -> u64 {
         let mut state = self.state.lock();
@@ -52,13 +73,13 @@ impl Interest {
         }
         state.new_topics += 1;
         state.needs_sweep = true;
-        let since = state.any_slot_since.filter(|_| topic.is_slot()).unwrap_or_else(|| {
+        let since = state.rush_since.filter(|_| state.subscribable.covers(topic)).unwrap_or_else(|| {
             state.generation += 1;
             self.changed.notify_one();
             state.generation
         });
-        if state.new_topics > MAX_NEW_TOPICS {
-            state.any_slot_since.get_or_insert(since);
+        if state.has_many_new_topics() {
+            state.rush_since.get_or_insert(since);
         }
         state.topics.insert(topic, Held { subscriptions: 1, since, is_idle: false });
         since
@@ -79,19 +100,20 @@ impl Interest {
         self.state.lock().needs_sweep
     }
 
-    /// Drops the topics that have had no subscription since the last sweep, and stops asking for any slot if few have come.
+    /// Drops the topics that have had no subscription since the last sweep, and ends a rush if few have come.
     pub fn sweep(&self) {
         let mut state = self.state.lock();
         let before = state.topics.len();
         state.topics.retain(|_, held| !std::mem::replace(&mut held.is_idle, held.subscriptions == 0));
-        // While the node asks for any slot, new topics have made no generation of their own.
-        if state.topics.len() < before || state.any_slot_since.is_some() {
+        // In a rush, new topics have made no generation of their own.
+        if state.topics.len() < before || state.rush_since.is_some() {
             state.generation += 1;
         }
-        if std::mem::take(&mut state.new_topics) <= MAX_NEW_TOPICS {
-            state.any_slot_since = None;
+        if !state.has_many_new_topics() {
+            state.rush_since = None;
         }
-        state.needs_sweep = state.any_slot_since.is_some() || state.topics.values().any(|held| held.is_idle);
+        state.new_topics = 0;
+        state.needs_sweep = state.rush_since.is_some() || state.topics.values().any(|held| held.is_idle);
     }
 
     /// The newest generation.
@@ -102,8 +124,9 @@ impl Interest {
     /// The newest generation, and its topics.
     pub fn snapshot(&self) -> (u64, Topics) {
         let state = self.state.lock();
-        let any_slot = state.any_slot_since.map(|_| Topic::ANY_SLOT);
-        (state.generation, state.topics.keys().copied().chain(any_slot).collect())
+        let mut topics = state.rush_since.map(|_| state.subscribable.clone()).unwrap_or_default();
+        topics.extend(state.topics.keys().copied());
+        (state.generation, topics)
     }
 
     /// Ends when there may be a new generation, or need for a sweep. For one task.
@@ -155,6 +178,7 @@ mod tests {
     #[test]
     fn a_rush_of_topics_makes_few_generations_each_of_which_covers_its_subscription() {
         let interest = Interest::default();
+        interest.fit(3, Topics::from_iter([Topic::ANY_SLOT]));
         let mut newest = interest.snapshot();
         for topic in (0..1000).map(Topic::slot).chain([Topic::NOTIFICATIONS]) {
             if interest.add(topic) > newest.0 {
@@ -170,5 +194,18 @@ mod tests {
         assert!(
             generation > newest.0 && topics.covers(Topic::slot(999)) && !topics.covers(Topic::slot(1000))
         );
+    }
+
+    #[test]
+    fn in_a_large_cluster_a_rush_begins_early_and_covers_a_slot_that_moves() {
+        let interest = Interest::default();
+        let slots = |slots: std::ops::Range<u16>| Topics::from_iter(slots.map(Topic::slot));
+        interest.fit(100, slots(0..100));
+        let last = (0..30).map(|slot| interest.add(Topic::slot(slot))).max();
+        assert_eq!((last, interest.snapshot()), (Some(3), (3, slots(0..100))));
+        assert_eq!(interest.add(Topic::slot(100)), 4, "a slot that has just arrived");
+        interest.fit(100, slots(30..200));
+        assert_eq!(interest.add(Topic::slot(150)), 5);
+        assert_eq!(interest.snapshot(), (5, slots(0..200)), "subscribers stay when their slots leave");
     }
 }

@@ -12,7 +12,7 @@ impl Topic {
     pub const NOTIFICATIONS: Topic = Topic(SLOTS as u16);
     /// Keyspace notifications, for a subscriber at the standalone port.
     pub const STANDALONE_NOTIFICATIONS: Topic = Topic(SLOTS as u16 + 1);
-    /// Stands for every slot whose shard channels a client could subscribe to at the node.
+    /// Stands for the shard channels of all slots.
     pub const ANY_SLOT: Topic = Topic(SLOTS as u16 + 2);
     /// How many topics there are.
     pub const COUNT: usize = SLOTS + 3;
@@ -52,7 +52,7 @@ pub struct Topics(Box<[u64; WORDS]>);
 
 impl Topics {
     /// Whether the topic itself is in the set.
-    pub fn contains(&self, topic: Topic) -> bool {
+    fn contains(&self, topic: Topic) -> bool {
         self.0[topic.index() / 64] >> (topic.0 % 64) & 1 == 1
     }
 
@@ -88,7 +88,7 @@ impl Topics {
 
     /// Reads a set that takes all of `from`.
     pub fn read(mut from: &[u8]) -> Result<Topics, Malformed> {
-        let mut topics = Topics::from_iter([]);
+        let mut topics = Topics::default();
         while !from.is_empty() {
             let index = usize::try_from(read_short(&mut from)?).map_err(|_| Malformed)?;
             *topics.0.get_mut(index).ok_or(Malformed)? = read_short(&mut from)?;
@@ -97,13 +97,25 @@ impl Topics {
     }
 }
 
+impl Default for Topics {
+    fn default() -> Self {
+        Topics(Box::new([0; WORDS]))
+    }
+}
+
+impl Extend<Topic> for Topics {
+    fn extend<I: IntoIterator<Item = Topic>>(&mut self, topics: I) {
+        for topic in topics {
+            self.0[topic.index() / 64] |= 1 << (topic.0 % 64);
+        }
+    }
+}
+
 impl FromIterator<Topic> for Topics {
     fn from_iter<I: IntoIterator<Item = Topic>>(topics: I) -> Self {
-        let mut words = Box::new([0; WORDS]);
-        for topic in topics {
-            words[topic.index() / 64] |= 1 << (topic.0 % 64);
-        }
-        Topics(words)
+        let mut set = Topics::default();
+        set.extend(topics);
+        set
     }
 }
 
