@@ -200,10 +200,20 @@ impl Shards {
         if latest == self.cleared && self.uncleared.is_empty() {
             return;
         }
+        let Some(remains) = self.remains().await else {
+            let unsearched =
+                topology.abandoned.iter().filter(|(_, abandonment)| abandonment.epoch > self.cleared);
+            self.uncleared.extend(unsearched.map(|(id, _)| *id));
+            return;
+        };
         let mut uncleared = BTreeSet::new();
-        for (id, member) in self.groups.remains(self.identity.site.snapshots.as_ref()).await {
+        for (id, member) in remains {
             // Letting go of a member removes the files of earlier ones.
             if !is_abandoned(&topology.abandoned, id, member) || uncleared.contains(&id) {
+                continue;
+            }
+            if self.is_stalled() {
+                uncleared.insert(id);
                 continue;
             }
             match self.groups.abandon(&self.options(id, member)).await {
@@ -224,14 +234,26 @@ impl Shards {
         self.uncleared = uncleared;
     }
 
+    /// Replicas still have to be opened and closed while a disk hangs, so nothing that can wait touches it then.
+    fn is_stalled(&self) -> bool {
+        self.groups.wal().is_some_and(|wal| *wal.condition().borrow() == Condition::Stalled)
+    }
+
+    /// The members that have something on the disk; `None`: the disk does not tell now.
+    async fn remains(&self) -> Option<BTreeSet<(GroupId, MemberId)>> {
+        if self.is_stalled() {
+            return None;
+        }
+        let remains = self.groups.remains(self.identity.site.snapshots.as_ref()).await;
+        remains.inspect_err(|error| tracing::debug!("the snapshots cannot be listed yet: {error}")).ok()
+    }
+
     /// Lets go of what copies have left on the disk that this node is to have no more, also if they went while it was away.
     /// Not before somebody has just vouched for the topology: an old one may lack a copy.
     async fn discard_remains(&mut self, meta: &Group) {
         let is_recent = meta.as_of().is_some_and(|as_of| as_of.elapsed() < GLANCE);
         let topology = self.identity.topology().borrow().clone();
-        // Replicas still have to be opened and closed while a disk hangs.
-        let is_stalled = self.groups.wal().is_some_and(|wal| *wal.condition().borrow() == Condition::Stalled);
-        if !is_recent || is_stalled || self.swept == topology.epoch {
+        if !is_recent || self.swept == topology.epoch {
             return;
         }
         let wanted = self.wanted(&topology);
@@ -242,8 +264,8 @@ impl Shards {
                 && !self.identity.is_abandoned(&topology, *group, *member)
                 && !self.uncleared.contains(group)
         };
-        let snapshots = self.identity.site.snapshots.as_ref();
-        let left: Vec<_> = self.groups.remains(snapshots).await.into_iter().filter(is_left).collect();
+        let Some(remains) = self.remains().await else { return };
+        let left: Vec<_> = remains.into_iter().filter(is_left).collect();
         if !left.is_empty() && !self.groups.has_stored_topology().await {
             return;
         }

@@ -5,10 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use slotcast_base::id::{GroupId, MemberId};
+use slotcast_base::version;
 use slotcast_raft::group::Group;
 use slotcast_raft::space::budget::DiskBudget;
-use slotcast_topology::Topology;
-use slotcast_topology::health::report::{Difference, Position, Standing};
+use slotcast_topology::health::report::{Difference, Electorate, Position, Standing};
+use slotcast_topology::{Shard, Topology};
 use tokio::time::Instant;
 
 use crate::meta::identity::NodeIdentity;
@@ -90,7 +91,26 @@ impl Inspector {
             voters,
             empty,
             belongs_nowhere,
+            electorates: self.electorates(&topology),
         }
+    }
+
+    fn electorates(&self, topology: &Topology) -> BTreeMap<GroupId, Electorate> {
+        let electorate = |(id, shard): (&GroupId, &Shard)| {
+            let group = self
+                .0
+                .member_of(*id)
+                .filter(|group| shard.member_on(self.0.site.me) == Some(group.member()))?;
+            let (log, voters) = (group.lack(), group.voter_sets());
+            let is_known = voters.iter().any(|set| !set.is_empty());
+            is_known.then_some((*id, Electorate { last: (log.term, log.last), voters }))
+        };
+        topology
+            .shards
+            .iter()
+            .filter(|_| topology.version >= version::ABANDONED_SHARDS)
+            .filter_map(electorate)
+            .collect()
     }
 
     /// The folder with files that were set aside, if there are any. Looks at the disk: blocking.

@@ -99,6 +99,11 @@ impl Group {
         appended.map(drop).map_err(|error| GroupError::Stopped(error.to_string()))
     }
 
+    /// The sets of voters by this member's log: none before it knows any, two during a change.
+    pub fn voter_sets(&self) -> Vec<BTreeSet<MemberId>> {
+        self.0.raft.metrics().borrow_watched().membership_config.membership().get_joint_config().clone()
+    }
+
     /// Proposes an entry and returns at once; `done` gets the outcome. Bound what you have in flight yourself:
     /// nothing here waits. While the leader's lease has run out (a quorum has not answered lately) proposals wait
     /// a short, bounded time for it to come back. Outcomes come as the log advances: on a member that lost its

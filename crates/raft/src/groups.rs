@@ -374,7 +374,11 @@ impl Groups {
         let key = (options.group, options.member);
         let unavailable = |error: io::Error| GroupError::Unavailable(error.to_string());
         // The topology that says so goes first, or a restart could start the member without its files.
-        wal.flush().await.map_err(unavailable)?;
+        if *wal.condition().borrow() == Condition::Full {
+            return Err(GroupError::Unavailable("the disk is full".into()));
+        }
+        let flushed = timeout(STORE_TIMEOUT, wal.flush()).await;
+        flushed.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())).map_err(unavailable)?;
         off_loop(&wal.disk(), move |disk| set_entries_aside(disk, key)).await.map_err(unavailable)?;
         self.set_aside(options).await?;
         self.discard(options).await;
@@ -382,13 +386,13 @@ impl Groups {
     }
 
     /// The members of which there are entries or snapshots on the disk.
-    pub async fn remains(&self, snapshots: Option<&Arc<dyn Disk>>) -> BTreeSet<Key> {
-        let Some(durable) = &self.durable else { return BTreeSet::new() };
+    pub async fn remains(&self, snapshots: Option<&Arc<dyn Disk>>) -> io::Result<BTreeSet<Key>> {
+        let Some(durable) = &self.durable else { return Ok(BTreeSet::new()) };
         let files = match snapshots {
-            Some(disk) => off_loop(disk, snapshot_file::members).await.ok(),
-            None => None,
+            Some(disk) => off_loop(disk, snapshot_file::members).await?,
+            None => Vec::new(),
         };
-        durable.wal.members().into_iter().chain(files.into_iter().flatten()).collect()
+        Ok(durable.wal.members().into_iter().chain(files).collect())
     }
 
     /// Removes all snapshots, or sets them aside if they are to be `kept`: their members are over. Blocking.

@@ -10,6 +10,7 @@ use slotcast_base::id::{GroupId, MemberId, NodeId, TransferId};
 use slotcast_base::time::Millis;
 
 use crate::arrangement::MAX_SHARDS;
+use crate::migrations::Ranges;
 use crate::{Abandonment, Founder, Shard, Topology};
 
 /// The new group's terms begin so far above the last published one: 1,024 recovery generations, which the former group never reaches.
@@ -25,6 +26,14 @@ pub type Abandonments = BTreeMap<GroupId, Abandonment>;
 /// Whether a member belongs to a group that was given up.
 pub fn is_abandoned(abandonments: &Abandonments, shard: GroupId, member: MemberId) -> bool {
     abandonments.get(&shard).is_some_and(|abandonment| member < abandonment.first_member)
+}
+
+impl Shard {
+    /// Whether a node's replica may be the only voter: it is to be, or it hands over to the one that is.
+    pub fn may_rest_on(&self, node: NodeId) -> bool {
+        let hands_over = self.leaving.contains_key(&node) && self.counts_on(node);
+        self.voting().count() == 1 && (self.votes(node) || hands_over)
+    }
 }
 
 impl Topology {
@@ -67,12 +76,20 @@ impl Topology {
         Some(founders)
     }
 
-    /// Has all of these shards begin anew on their nodes, or none.
-    pub(super) fn abandon(&mut self, epoch: u64, founders: &BTreeMap<GroupId, NodeId>, now: Millis) -> bool {
+    /// Has all of these shards begin anew on their nodes, or none. Slots that other shards have `adopted` from them are theirs.
+    pub(super) fn abandon(
+        &mut self,
+        (epoch, now): (u64, Millis),
+        founders: &BTreeMap<GroupId, NodeId>,
+        adopted: &[(TransferId, Ranges)],
+    ) -> bool {
         let is_known = founders.keys().all(|group| self.shards.contains_key(group))
             && founders.values().all(|id| self.nodes.contains_key(id));
         if !is_known || founders.is_empty() {
             return false;
+        }
+        for (transfer, slots) in adopted {
+            self.migrations.go_over((epoch, now), *transfer, slots, &mut self.slots, None);
         }
         for (group, founder) in founders {
             self.interrupt_migrations(*group, epoch, now);
@@ -158,7 +175,12 @@ mod tests {
     }
 
     fn abandon(topology: &Topology) -> Change {
-        Change::Abandon { since: topology.epoch, founders: [(LOST, id(1))].into(), now: 9 }
+        Change::Abandon {
+            since: topology.epoch,
+            founders: [(LOST, id(1))].into(),
+            adopted: Vec::new(),
+            now: 9,
+        }
     }
 
     fn lead(term: u64, n: u8) -> Change {
@@ -201,6 +223,35 @@ mod tests {
         assert_eq!(Vec::from_iter(topology.migrations.open.iter().map(|open| open.id)), [3]);
         assert!(topology.migrations.over.iter().all(|over| over.state == State::Failed(INTERRUPTED.into())));
         assert_eq!(topology.slots, slots);
+    }
+
+    #[test]
+    fn slots_that_a_target_has_adopted_stay_with_it() {
+        let mut topology = formed();
+        let wanted = vec![Wanted { slots: vec![(9000, 9001)], from: LOST, to: GroupId(2) }];
+        assert!(takes(&mut topology, &Change::Migrate { wanted, now: 1 }));
+        let transfer = TransferId { migration: 1, term: 1, turn: 1 };
+        let (founders, adopted) = ([(LOST, id(1))].into(), vec![(transfer, vec![(9000, 9000)])]);
+        let change = Change::Abandon { since: topology.epoch, founders, adopted, now: 9 };
+        assert!(takes(&mut topology, &change));
+        assert_eq!([9000, 9001].map(|slot| topology.slots.owner(slot)), [Some(GroupId(2)), Some(LOST)]);
+        assert_eq!(topology.migrations.taken_by(GroupId(2)), transfer);
+        assert!(topology.migrations.open.is_empty());
+    }
+
+    #[test]
+    fn an_only_voter_stays_one_until_its_successor_leads() {
+        let mut topology = formed();
+        assert!(takes(&mut topology, &lead(7, 3)));
+        let mut shard = topology.shards[&LOST].clone();
+        assert!(shard.may_rest_on(id(3)) && !shard.may_rest_on(id(1)));
+        shard.leaving = std::mem::replace(&mut shard.copies, [(id(1), 97)].into());
+        assert!(shard.may_rest_on(id(3)));
+        let mut ordinary = shard.clone();
+        ordinary.copies.extend([(id(2), 98), (id(4), 99)]);
+        assert!(!ordinary.may_rest_on(id(3)), "it leads a shard of three replicas");
+        shard.leadership = Some(Leadership { term: 8, node: id(1) });
+        assert!(!shard.may_rest_on(id(3)));
     }
 
     #[test]

@@ -72,6 +72,9 @@ pub enum Change {
         since: u64,
         /// Each with the node where it begins.
         founders: BTreeMap<GroupId, NodeId>,
+        /// Slots that the targets of their migrations have adopted, with the last transfer of each migration.
+        #[serde(default)]
+        adopted: Vec<(TransferId, Ranges)>,
         /// When somebody asked for it.
         now: Millis,
     },
@@ -233,8 +236,8 @@ impl Topology {
             Change::Replace { old, id, node } => self.replace(*old, *id, node),
             Change::Renew { group, id, member } => self.renew(*group, *id, *member),
             Change::Revive { shard, id, member } => self.revive(epoch, *shard, *id, *member),
-            Change::Abandon { since, founders, now } => {
-                *since == self.epoch && self.abandon(epoch, founders, *now)
+            Change::Abandon { since, founders, adopted, now } => {
+                *since == self.epoch && self.abandon((epoch, *now), founders, adopted)
             }
             Change::Reopen { shard, epoch } => self.reopen(*shard, *epoch),
             Change::Home { shard, id } => self.rehome(*shard, *id),
@@ -440,10 +443,10 @@ mod tests {
         let ((mut topology, ids), shard) = (formed(), GroupId(1));
         let copy = crate::alone::Survivor { last: 7, term: 1, lacks: 0, age_millis: None };
         let answers = BTreeMap::from([(ids[1], BTreeMap::from([(shard, Some(copy))]))]);
-        assert_eq!(topology.stranded(&answers).get(&shard), Some(&Some((ids[1], copy))));
+        assert_eq!(topology.stranded(&answers, &BTreeMap::new()).get(&shard), Some(&Some((ids[1], copy))));
         let member = topology.shards[&shard].member_on(ids[1]).unwrap();
         assert!(topology.revive(6, shard, ids[1], member));
-        assert_eq!(topology.stranded(&answers).get(&shard), None);
+        assert_eq!(topology.stranded(&answers, &BTreeMap::new()).get(&shard), None);
     }
 
     #[test]

@@ -17,6 +17,13 @@ impl Configured {
 impl Topology {
     /// To be called before a wish takes effect; whether that has changed anything. The first wish is the configuration's.
     pub(super) fn note_choice(&mut self, wish: &Wish) -> bool {
+        // The first wish names both numbers, and is proposed again if its proposer has not seen it commit.
+        if self
+            .shape
+            .is_some_and(|shape| (Some(shape.shards), Some(shape.copies)) == (wish.shards, wish.copies))
+        {
+            return false;
+        }
         let before = self.configured;
         let is_first = self.shape.is_none() && self.version >= version::CONFIGURED_SHAPE;
         if wish.shards.is_some() {
@@ -89,6 +96,13 @@ mod tests {
         assert!(both[1].starts_with("cluster-copies is 1 at c,"), "{both:?}");
         topology.apply(2, &Change::Reshape(Wish { shards: Some(3), ..Wish::default() }));
         assert_eq!((topology.epoch, said(&topology)), (2, vec![both[1].clone()]));
+    }
+
+    #[test]
+    fn the_first_wish_is_no_choice_when_it_comes_again() {
+        let mut topology = formed(version::CONFIGURED_SHAPE);
+        topology.apply(2, &Change::Reshape(Wish { shards: Some(3), copies: Some(3), ..Wish::default() }));
+        assert_eq!((topology.epoch, said(&topology).len()), (1, 2));
     }
 
     #[test]

@@ -8,6 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use slotcast_base::id::{GroupId, MemberId, NodeId};
 
 use crate::alone::Survivor;
+use crate::health::quorum::shortfall;
+use crate::health::report::Known;
 use crate::{Founder, Shard, Topology};
 
 /// What a node says of its copies; `None`: that one has had a leader lately, or is still being opened.
@@ -22,9 +24,11 @@ impl Shard {
 
 impl Topology {
     /// The shards whose copies on the nodes that answer can never elect a leader, each with the newest of them, if there is any.
+    /// `reports` tell who votes.
     pub fn stranded(
         &self,
         answers: &BTreeMap<NodeId, Copies>,
+        reports: &BTreeMap<NodeId, Known>,
     ) -> BTreeMap<GroupId, Option<(NodeId, Survivor)>> {
         let stranded = |(group, shard): (&GroupId, &Shard)| {
             let is_reviving = shard.leadership.is_none() && shard.bequeather_on(shard.home).is_some();
@@ -35,9 +39,9 @@ impl Topology {
             let said = holders.filter_map(|(id, copies)| Some(copies.get(group)?.map(|copy| (*id, copy))));
             let mut left: Vec<(NodeId, Survivor)> = said.collect::<Option<_>>()?;
             left.retain(|(_, copy)| copy.last > 0);
-            let voters = left.iter().filter(|(id, _)| shard.votes(*id)).count();
+            shortfall((*group, shard), reports, |node| left.iter().any(|(id, _)| *id == node))?;
             let newest = left.into_iter().max_by_key(|(_, copy)| (copy.term, copy.last));
-            (voters <= shard.voting().count() / 2).then_some((*group, newest))
+            Some((*group, newest))
         };
         self.shards.iter().filter_map(stranded).collect()
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use slotcast_base::id::GroupId;
 use slotcast_command::error::CommandError;
 use slotcast_topology::change::Change;
-use slotcast_topology::health::loss::check_lost;
+use slotcast_topology::health::loss::{adopted_from, check_lost};
 use slotcast_topology::health::report::import_of;
 use slotcast_topology::view::View;
 use slotcast_topology::{PortKind, Topology};
@@ -55,9 +55,11 @@ async fn abandon(
         check_lost(&view, &nodes, *shard)
             .map_err(|why| refusal(format!("shard {} is not known to be lost: {why}", shard.0)))?;
     }
+    let adopted = adopted_from(&view, &nodes, shards).map_err(refusal)?;
     let founders = view.topology.new_founders(shards, |id| view.is_available(id));
     let founders = founders.ok_or_else(|| refusal("no node of the primary region answers".into()))?;
-    let change = Change::Abandon { since: view.topology.epoch, founders, now: context.clock.machine() };
+    let change =
+        Change::Abandon { since: view.topology.epoch, founders, adopted, now: context.clock.machine() };
     changed_topology(server, port, &change).await?;
     let all_open =
         |_: &u64| context.view().is_some_and(|now| shards.iter().all(|shard| is_open(&now, *shard)));

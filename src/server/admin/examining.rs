@@ -170,6 +170,7 @@ impl Examiner {
             // A leader that no majority has backed lately serves nobody.
             led: context.led().into_iter().filter(|(shard, _)| !stale.contains(shard)).collect(),
             refused_slots: view.as_ref().map(|view| self.refusals.slots(view)).unwrap_or_default(),
+            adopted: view.as_ref().map(|view| self.refusals.adopted(view)).unwrap_or_default(),
             unreached: view.map(|view| view.unreachable.clone()).unwrap_or_default(),
             standing: Some(standing),
             impacts: found.impacts,

@@ -4,12 +4,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use slotcast_base::id::GroupId;
+use slotcast_base::id::{GroupId, TransferId};
+use slotcast_base::version;
 use slotcast_session::context::Context;
 use slotcast_session::shared::outage::Outage;
 use slotcast_session::shared::serving::Serving;
 use slotcast_shard::Shard;
 use slotcast_topology::health::impact::Impact;
+use slotcast_topology::migrations::{Migration, Ranges};
 use slotcast_topology::view::View;
 
 use crate::server::admin::health::findings::Findings;
@@ -69,6 +71,20 @@ impl Refusals {
         };
         let led = shards.values().filter(|shard| view.serves(shard.id) && shard.ownership.is_partial());
         led.map(refused).filter(|(_, count)| *count > 0).collect()
+    }
+
+    /// See [`Report::adopted`](slotcast_topology::health::report::Report::adopted).
+    pub fn adopted(&self, view: &View) -> BTreeMap<u64, (TransferId, Ranges)> {
+        let (shards, topology) = (self.shards.load(), &view.topology);
+        let adopted = |open: &Migration| {
+            let target = shards.get(&open.to)?;
+            // Until then a new leader's state may lack steps that its log has.
+            let is_ready = target.proposer()?.group().state().borrow().ready;
+            let (transfer, slots) = target.ownership.went_over(open.id).unwrap_or_default();
+            is_ready.then(|| (open.id, (transfer, slots.ranges())))
+        };
+        let open = topology.migrations.open.iter().filter(|_| topology.version >= version::ABANDONED_SHARDS);
+        open.filter_map(adopted).collect()
     }
 }
 

@@ -32,7 +32,12 @@ impl NodeIdentity {
 
     /// To be called with each topology that names this life.
     pub(crate) fn note_replicas(&self, topology: &Topology) {
-        let is_only_voter = topology.shards.values().any(|shard| shard.voting().eq([self.site.me]));
+        // The further replicas that a topology names may still be empty. Only an open replica knows that.
+        let votes_alone = |id: GroupId| {
+            self.member_of(id).is_some_and(|group| group.state().borrow().voters.keys().eq([&group.member()]))
+        };
+        let is_only_voter =
+            topology.shards.iter().any(|(id, shard)| shard.may_rest_on(self.site.me) || votes_alone(*id));
         self.memo.lock().is_only_voter = is_only_voter;
     }
 
@@ -41,6 +46,10 @@ impl NodeIdentity {
         let deadline = Instant::now() + PATIENCE;
         let topology = self.topology().borrow().clone();
         self.note_replicas(&topology);
+        // This node has held its cluster at an earlier version. The cluster's own version says too little: it may have risen since.
+        if topology.nodes.get(&self.site.me).is_some_and(|node| node.version < version::ABANDONED_SHARDS) {
+            return;
+        }
         // A member that has been as new as its leader has a topology that tells.
         while self.group().is_some_and(|meta| meta.as_of().is_none()) {
             let answers = self.ask_for_abandoned(&topology, cluster).await;
@@ -57,7 +66,7 @@ impl NodeIdentity {
         if self.memo.lock().is_only_voter {
             return true;
         }
-        let mut remains = self.groups.remains(self.site.snapshots.as_ref()).await;
+        let Ok(mut remains) = self.groups.remains(self.site.snapshots.as_ref()).await else { return true };
         remains.retain(|(group, _)| *group != GroupId::META);
         if !remains.is_empty() {
             self.ask_for_abandoned(topology, cluster).await;

@@ -6,7 +6,7 @@ use slotcast_topology::abandonment::Abandonments;
 pub(crate) struct Memo {
     /// The abandoned shards that other nodes have told of.
     pub heard: Abandonments,
-    /// Whether the last topology that named this life had no other voter of some shard.
+    /// Whether some shard may have had no other voter, when a topology last named this life.
     pub is_only_voter: bool,
 }
 

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use futures::future::join_all;
+use futures::future::{join, join_all};
 use slotcast_base::id::{GroupId, NodeId};
 use slotcast_base::version;
 use slotcast_net::bus::call::Peer;
@@ -26,7 +26,8 @@ pub async fn revive(identity: &NodeIdentity, region: &str) -> Result<Vec<String>
         return Ok(Vec::new());
     }
     let mut lines = Vec::new();
-    for (shard, newest) in topology.stranded(&ask_all(identity, &topology).await?) {
+    let (answers, reports) = join(ask_all(identity, &topology), identity.sizes.ask(topology.clone())).await;
+    for (shard, newest) in topology.stranded(&answers?, &reports.unwrap_or_default()) {
         let Some((id, copy)) = newest else {
             lines.push(format!(
                 "Shard {} has no replica on a node that answers, and stays unserved. CLUSTER HEALTH says what to do.",

@@ -8,6 +8,7 @@ use slotcast_wire::slot::SLOTS;
 use crate::Shard;
 use crate::copies::CopyState;
 use crate::health::loss::holders;
+use crate::health::quorum::{Shortfall, shortfall};
 use crate::health::report::{Known, Report};
 use crate::health::{Case, State};
 
@@ -22,11 +23,10 @@ impl Case<'_> {
         let mut found = Vec::new();
         let mut fewer: BTreeMap<(usize, usize), Vec<String>> = BTreeMap::new();
         for (id, shard) in &topology.shards {
-            let lost: BTreeSet<NodeId> = shard.voting().filter(|node| !self.lives(*node)).collect();
             let wanted = shard.voting().count();
-            let living = wanted - lost.len();
+            let living = shard.voting().filter(|node| self.lives(*node)).count();
             match self.leader(*id) {
-                None => found.push((State::Down, self.leaderless(*id, shard, &lost))),
+                None => found.push((State::Down, self.leaderless(*id, shard))),
                 Some(leader) if topology.is_closed(*id) => {
                     let what = format!("Shard {} begins anew on {}", id.0, self.name(leader));
                     found.push((
@@ -61,7 +61,7 @@ impl Case<'_> {
         found
     }
 
-    fn leaderless(&self, id: GroupId, shard: &Shard, lost: &BTreeSet<NodeId>) -> String {
+    fn leaderless(&self, id: GroupId, shard: &Shard) -> String {
         let ranges = self.view.topology.slots.ranges().into_iter().filter(|range| range.shard == id);
         let slots: Vec<String> = ranges.map(|range| format!("{}-{}", range.first, range.last)).collect();
         let what = format!("Shard {id} (slots {}) is not served", slots.join(", "), id = id.0);
@@ -74,18 +74,17 @@ impl Case<'_> {
                 self.name(leader)
             );
         }
-        let wanted = shard.voting().count();
-        let needed = wanted / 2 + 1;
-        let living = (wanted - lost.len()).min(self.voters_left(id, shard));
-        if living >= needed {
+        let has_log = |node| self.lives(node) && !self.has_lost(node, id);
+        let Some(Shortfall { left, voters }) = shortfall((id, shard), self.nodes, has_log) else {
             return format!(
                 "{what}: it has no leader. An election takes less than a second; if this stays so, the logs of {} say what \
                  they wait for.",
                 self.names(&shard.voting().collect::<Vec<_>>())
             );
-        }
+        };
+        let needed = voters / 2 + 1;
         let mut sentences =
-            vec![format!("{what}: {living} of its {wanted} replicas live, and it takes {needed}.")];
+            vec![format!("{what}: {left} of its {voters} replicas live, and it takes {needed}.")];
         let silent = BTreeSet::from_iter(holders(shard).filter(|node| self.is_silent(*node)));
         if !silent.is_empty() {
             sentences.push(format!("Start {} again.", self.names(&silent)));

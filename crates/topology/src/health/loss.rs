@@ -4,12 +4,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use slotcast_base::id::{GroupId, NodeId};
+use slotcast_base::id::{GroupId, NodeId, TransferId};
 use slotcast_base::version;
 
 use crate::Shard;
 use crate::health::Case;
+use crate::health::quorum::shortfall;
 use crate::health::report::{Known, Standing};
+use crate::migrations::Ranges;
 use crate::view::View;
 
 /// A node that has been silent for so long is in no failover, and one that runs has had the time to reach it.
@@ -21,6 +23,32 @@ const RECOVER: &str = "CLUSTER RECOVER FORCE goes on with what is left, and says
 /// Whether a shard certainly has no replica left; `Err`: what speaks against that.
 pub fn check_lost(view: &View, nodes: &BTreeMap<NodeId, Known>, shard: GroupId) -> Result<(), String> {
     Case { view, nodes }.check_lost(shard)
+}
+
+/// The slots that other shards have adopted from the `lost` ones, whether the topology says so yet or not. They are whole there, and may
+/// have been written since. `Err`: a target that is not lost itself does not say.
+pub fn adopted_from(
+    view: &View,
+    nodes: &BTreeMap<NodeId, Known>,
+    lost: &BTreeSet<GroupId>,
+) -> Result<Vec<(TransferId, Ranges)>, String> {
+    let (case, migrations) = (Case { view, nodes }, &view.topology.migrations);
+    let mut adopted = Vec::new();
+    for open in migrations.open.iter().filter(|open| lost.contains(&open.from) && migrations.is_at_work(open))
+    {
+        let said = case.reports().filter_map(|(_, report)| report.adopted.get(&open.id));
+        match said.max_by_key(|(transfer, _)| *transfer) {
+            Some(slots) => adopted.push(slots.clone()),
+            None if case.check_lost(open.to).is_ok() => {}
+            None => {
+                return Err(format!(
+                    "shard {} was taking slots from shard {}, and needs a leader to say which it has",
+                    open.to.0, open.from.0
+                ));
+            }
+        }
+    }
+    Ok(adopted)
 }
 
 /// The nodes with a replica, also one that is to go: until its group has let it go, it may be the only one with the keys.
@@ -57,13 +85,8 @@ impl Case<'_> {
         }
     }
 
-    fn has_lost(&self, id: NodeId, shard: GroupId) -> bool {
+    pub(super) fn has_lost(&self, id: NodeId, shard: GroupId) -> bool {
         self.is_gone(id) || self.standing_of(id).is_some_and(|standing| standing.empty.contains(&shard))
-    }
-
-    /// How many of a shard's voters have its log, or may have it.
-    pub(super) fn voters_left(&self, id: GroupId, shard: &Shard) -> usize {
-        shard.voting().chain(shard.leaving.keys().copied()).filter(|node| !self.has_lost(*node, id)).count()
     }
 
     fn check_lost(&self, id: GroupId) -> Result<(), String> {
@@ -99,9 +122,7 @@ impl Case<'_> {
     /// What an operator can do about a shard that will not elect a leader; `None`: nothing that loses data is called for.
     pub(super) fn last_resort(&self, id: GroupId, shard: &Shard) -> Option<String> {
         let topology = &self.view.topology;
-        if self.voters_left(id, shard) > shard.voting().count() / 2 {
-            return None;
-        }
+        shortfall((id, shard), self.nodes, |node| !self.has_lost(node, id))?;
         if let Some(region) = topology.away().keys().next()
             && topology.at_home().all(|node| self.is_gone(node))
         {
@@ -161,9 +182,12 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
+    use crate::alone::Survivor;
+    use crate::change::Change;
     use crate::health::examine;
-    use crate::health::report::Report;
+    use crate::health::report::{Electorate, Report};
     use crate::health::tests::{id, leading, view};
+    use crate::migrations::Wanted;
 
     const LOST: GroupId = GroupId(3);
 
@@ -214,6 +238,45 @@ mod tests {
             assert!(refusal.contains(why), "{refusal}");
             assert_eq!(advice(&view, &nodes), [""; 0], "{why}");
         }
+    }
+
+    #[test]
+    fn the_voters_of_the_log_decide_about_a_recovery_while_a_replica_moves() {
+        const NEW: u64 = 99;
+        let (mut view, mut nodes) = one_lost();
+        let shard = Arc::make_mut(&mut view.topology).shards.get_mut(&LOST).unwrap();
+        shard.leaving = std::mem::replace(&mut shard.copies, [(id(2), NEW)].into());
+        let old = shard.leaving[&id(3)];
+        let copy = Survivor { last: 7, term: 1, lacks: 0, age_millis: None };
+        let answers = [(id(2), [(LOST, Some(copy))].into())].into();
+        for (voters, is_stranded) in
+            [(Some(vec![old]), true), (Some(vec![old, NEW]), true), (Some(vec![NEW]), false), (None, true)]
+        {
+            let sets = |voters: &Vec<u64>| voters.iter().map(|voter| [*voter].into()).collect();
+            let said = voters.iter().map(|voters| (LOST, Electorate { last: (1, 7), voters: sets(voters) }));
+            nodes.insert(id(2), says(&[2], &[3], Standing { electorates: said.collect(), ..governed() }));
+            let is_advised = advice(&view, &nodes).iter().any(|sentence| sentence.contains(RECOVER));
+            assert_eq!(is_advised, is_stranded, "{voters:?}");
+            let stranded = view.topology.stranded(&answers, &nodes);
+            assert_eq!(stranded.get(&LOST), is_stranded.then_some(&Some((id(2), copy))), "{voters:?}");
+        }
+    }
+
+    #[test]
+    fn the_target_of_a_migration_has_to_say_what_it_has_adopted() {
+        let (mut view, mut nodes) = one_lost();
+        let wanted = vec![Wanted { slots: vec![(16000, 16009)], from: LOST, to: GroupId(2) }];
+        Arc::make_mut(&mut view.topology).apply(2, &Change::Migrate { wanted, now: 1 });
+        let lost = [LOST].into();
+        assert!(adopted_from(&view, &nodes, &lost).unwrap_err().starts_with("shard 2 was taking slots"));
+        let adopted = (TransferId { migration: 1, term: 1, turn: 1 }, vec![(16000, 16004)]);
+        nodes.insert(
+            id(2),
+            Known::Says(Report { adopted: [(1, adopted.clone())].into(), ..leading(&[2]) }, 0),
+        );
+        assert_eq!(adopted_from(&view, &nodes, &lost), Ok(vec![adopted]));
+        nodes.insert(id(2), says(&[], &[3], Standing { empty: [GroupId(2)].into(), ..governed() }));
+        assert_eq!(adopted_from(&view, &nodes, &lost), Ok(Vec::new()), "the target is lost too");
     }
 
     #[test]

@@ -7,6 +7,7 @@ pub mod import;
 pub mod loss;
 mod nodes;
 pub mod placement;
+pub mod quorum;
 pub mod report;
 pub mod settings;
 mod storage;

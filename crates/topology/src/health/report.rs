@@ -4,12 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use slotcast_base::id::{GroupId, MemberId, NodeId};
+use slotcast_base::id::{GroupId, MemberId, NodeId, TransferId};
 
 use crate::copies::Led;
 use crate::health::impact::Impacts;
 use crate::health::import::{Imports, Progress};
 use crate::health::settings::Settings;
+use crate::migrations::Ranges;
 
 /// What a node says of itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -48,6 +49,10 @@ pub struct Report {
     pub slot_bytes: Vec<SlotBytes>,
     /// Since version 6: how many of their slots the shards that it leads refuse.
     pub refused_slots: BTreeMap<GroupId, usize>,
+    /// Since version 8: for each open migration whose target it leads, the slots that the target has adopted so far, and the last
+    /// transfer by which it did.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub adopted: BTreeMap<u64, (TransferId, Ranges)>,
     /// Since version 6: the nodes that it does not reach.
     pub unreached: BTreeSet<NodeId>,
     /// Since version 6: the imports into its replicas.
@@ -88,6 +93,18 @@ pub struct Standing {
     /// Since version 8: it has no files of any cluster, and waits to be let in.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub belongs_nowhere: bool,
+    /// Since version 8: who votes, by the logs of its replicas.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub electorates: BTreeMap<GroupId, Electorate>,
+}
+
+/// Who votes in a group, by one replica's log.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Electorate {
+    /// Term and index of that log's last entry.
+    pub last: (u64, u64),
+    /// A leader needs a majority of each set. There are two during a change of voters.
+    pub voters: Vec<BTreeSet<MemberId>>,
 }
 
 /// Where a replica stands in its shard's log.
