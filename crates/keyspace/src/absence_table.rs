@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use crate::memory::slot::Slot;
 
 /// Counters that spare most writes a look into the table.
-const FILTER: usize = 256;
+const FILTER: usize = 1024;
 
 /// A key's slot and hash. Keys that share both count as one, which can only fail a transaction.
 pub(crate) type Place = (u16, u64);

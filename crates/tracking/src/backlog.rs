@@ -40,7 +40,7 @@ const FEW_PREFIXES: usize = 16;
 const PREFIX: usize = 128;
 
 /// Keys one behind the other, each behind its length: one allocation, however many they are.
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct Keys(Vec<u8>);
 
 impl Keys {
@@ -71,7 +71,7 @@ impl Keys {
 }
 
 /// See the module's documentation.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct Backlog {
     /// Everything may have changed: no key needs to be named.
     everything: bool,

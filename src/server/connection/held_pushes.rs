@@ -1,14 +1,14 @@
 //! Keeping a tracking client's cache within `replica-max-staleness` while its connection waits.
 //!
-//! No invalidation may pass a reply that it might concern, and in a cluster a wait can take seconds. A flush that passes does no harm as
-//! long as the invalidations still follow the reply. So whatever the wait is for, pushes that stay queued have a flush sent ahead of them.
+//! No invalidation may pass a reply that it might concern, and in a cluster a wait can take seconds. A copy that passes does no harm as
+//! long as the invalidations still follow the reply. So whatever the wait is for, those that stay queued have a copy sent ahead of them.
 
 use std::future::{pending, poll_fn};
 use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
-use slotcast_tracking::backlog::{Backlog, Form};
+use slotcast_tracking::backlog::Form;
 use tokio::time::{Instant, sleep};
 
 use crate::server::Server;
@@ -30,7 +30,7 @@ pub(super) struct HeldPushes {
     outbox: Arc<Outbox>,
     socket: Socket,
     form: Form,
-    /// What the socket has not taken of a flush. It has to be offered these bytes before any others.
+    /// What the socket has not taken of a copy. It has to be offered these bytes before any others.
     pub unsent: Vec<u8>,
 }
 
@@ -61,7 +61,7 @@ impl Connection {
 }
 
 impl HeldPushes {
-    /// Sends a flush whenever one is due. It never ends, and may be dropped at any time.
+    /// Sends a copy whenever one is due. It never ends, and may be dropped at any time.
     pub async fn keep_fresh(&mut self) {
         poll_fn(|task| {
             self.outbox.client().register(task.waker());
@@ -70,10 +70,9 @@ impl HeldPushes {
         .await;
         loop {
             let (now, bound) = (Instant::now(), bound(&self.server.context.config.live()));
-            if self.outbox.review_hold(now, |hold, has_flush| renew_if_due(hold, has_flush, now, bound)) {
-                let mut flush = Backlog::default();
-                flush.tell_everything();
-                flush.write(self.form, &mut self.unsent);
+            let is_due = |hold: &mut Hold, has_flush| renew_if_due(hold, has_flush, now, bound);
+            if let Some(mut copy) = self.outbox.review_hold(now, is_due) {
+                copy.write(self.form, &mut self.unsent);
             }
             while !self.unsent.is_empty() {
                 let Ok(count @ 1..) = poll_fn(|task| self.socket.poll_write(task, &self.unsent)).await else {
@@ -88,12 +87,12 @@ impl HeldPushes {
     }
 }
 
-/// Whether a flush is due, in which case the hold begins anew. Half of the bound is left for the changes to reach this node.
+/// Whether a copy is due, in which case the hold begins anew. Half of the bound is left for the changes to reach this node.
 fn renew_if_due(hold: &mut Hold, has_flush: bool, now: Instant, bound: Duration) -> bool {
-    let limit = if has_flush && !hold.was_flushed { GRACE } else { bound / 2 };
+    let limit = if has_flush && !hold.was_copied { GRACE } else { bound / 2 };
     let is_due = now >= hold.since + limit;
     if is_due {
-        *hold = Hold { since: now, was_flushed: true };
+        *hold = Hold { since: now, was_copied: true };
     }
     is_due
 }

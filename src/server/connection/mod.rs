@@ -428,7 +428,12 @@ impl Connection {
         // A blocking read may have its answer already, and another thread may have changed its key since.
         let may_have_read = self.session.tracking.on
             && matches!(halt, Halt::Wait(Pending { awaited: Awaited::Task(Task::Queue(_)), .. }));
+        // What a script of a run that has begun has published by now is waited for behind that run.
+        let is_amended = !has_begun && self.outbox.amendments.count() > 0;
+        // In an output that waits for its amendments, invalidations would be out of the sight of `HeldPushes`.
+        let would_hide = is_amended && self.has_bounded_cache();
         if !self.holds_pushes()
+            && !would_hide
             && !has_begun
             && !may_have_read
             && self.outbox.drain(self.session.push_form(), &mut scratch.output)
@@ -436,8 +441,6 @@ impl Connection {
             self.note_any_write();
         }
         self.note_replies();
-        // What a script of a run that has begun has published by now is waited for behind that run.
-        let is_amended = !has_begun && self.outbox.amendments.count() > 0;
         if is_amended {
             // The output is empty, so the replies keep their places.
             self.output.append(&mut scratch.output);

@@ -11,8 +11,9 @@ use slotcast_keyspace::memory::slot::KeyVersion;
 use slotcast_shard::Shard;
 use tokio::time::Instant;
 
-/// Watches of a node. Beyond that the oldest ends, and a flush fails its transaction.
-const MAX_WATCHES: usize = 256;
+/// Watches of a node. Beyond that the oldest ends, and a flush fails its transaction. Each sends about one write in a thousand
+/// to the keyspace's table of watched absences.
+const MAX_WATCHES: usize = 64;
 /// Bytes of a key that is watched.
 const MAX_KEY: usize = 4 << 10;
 /// How long a watch lasts.

@@ -46,10 +46,10 @@ struct Queues {
 
 /// How long invalidations have been held back by their connection's waits, which may be many short ones.
 pub struct Hold {
-    /// When they were first found, or a flush was last sent ahead of them.
+    /// When they were first found, or a copy was last sent ahead of them.
     pub since: Instant,
     /// Whether one was.
-    pub was_flushed: bool,
+    pub was_copied: bool,
 }
 
 /// There were too many messages: the connection is closed.
@@ -172,12 +172,13 @@ impl Outbox {
         self.waiting.load(Ordering::Acquire)
     }
 
-    /// Shows `review` the hold of the queued invalidations, and whether they include a flush. Returns its verdict; false if there are none.
-    pub fn review_hold(&self, now: Instant, review: impl FnOnce(&mut Hold, bool) -> bool) -> bool {
+    /// Shows `review` the hold of the queued invalidations, and whether they include a flush. Returns a copy of them if it says so.
+    pub fn review_hold(&self, now: Instant, review: impl FnOnce(&mut Hold, bool) -> bool) -> Option<Backlog> {
         let Queues { invalidations, hold, .. } = &mut *self.queues.lock();
         let has_flush = invalidations.is_everything();
-        (has_flush || invalidations.bytes() > 0)
-            && review(hold.get_or_insert(Hold { since: now, was_flushed: false }), has_flush)
+        let is_due = (has_flush || invalidations.bytes() > 0)
+            && review(hold.get_or_insert(Hold { since: now, was_copied: false }), has_flush);
+        is_due.then(|| invalidations.clone())
     }
 
     /// Moves what is queued behind everything that is in `out`, invalidations in this form; whether there was anything.

@@ -158,7 +158,7 @@ fn a_mirror_that_is_out_of_date_flushes_its_clients_caches() {
 }
 
 #[test]
-fn a_flush_passes_whatever_holds_the_pushes_back() {
+fn a_copy_passes_whatever_holds_the_invalidations_back() {
     let flags = ["--cluster-copies", "2", "--durability", "memory", "--enable-debug-command", "yes"];
     let cluster = start("tracking-held", &flags);
     cluster.is_led_at_home();
@@ -179,8 +179,60 @@ fn a_flush_passes_whatever_holds_the_pushes_back() {
     }
     writer.says("SET a 2", "OK");
     for mut tracker in trackers {
-        tracker.until_told("*");
+        tracker.until_told("a");
     }
+}
+
+#[test]
+fn a_blocking_read_behind_unsent_replies_is_invalidated_behind_its_reply() {
+    let cluster = start("tracking-unsent", &[&PATIENT[..], &["--cluster-shards", "1"]].concat());
+    cluster.is_led_at_home();
+    let node = leader(&cluster, "s");
+    let mut writer = Plain::at(&cluster, node);
+    // Each reply is below what ends a turn, so the read is dispatched with it. Some read meets a full socket.
+    writer.ask(&format!("SET large {}; XADD s * f v", "x".repeat(200_000)));
+    let mut tracker = Tracker::at(&cluster, node, "");
+    let reads = 80;
+    tracker.client.send(&vec!["GET large; XREAD COUNT 1 BLOCK 0 STREAMS s 0"; reads].join(";"));
+    let mut sent = 0;
+    let is_stalled = || {
+        std::thread::sleep(std::time::Duration::from_millis(200));
+        let stats = writer.ask("INFO stats");
+        let now = slotcast_testkit::client::figure(&stats, "total_net_output_bytes");
+        now - std::mem::replace(&mut sent, now) < 100_000 && now > 400_000
+    };
+    assert!(std::iter::repeat_with(is_stalled).take(100).any(|is_stalled| is_stalled));
+    writer.ask("XADD s * f v");
+    // An invalidation (i) between a GET (g) and a read (r) has passed that read's reply, and has to come again.
+    let mut frames = Vec::new();
+    while frames.iter().filter(|frame| **frame == 'r').count() < reads {
+        frames.push(tracker.take().map_or('i', |reply| if reply.starts_with('x') { 'g' } else { 'r' }));
+    }
+    let frames = String::from_iter(frames);
+    assert!(!frames.contains("gir") || frames.contains("giri"), "{frames}");
+    // Reads that share a run hold the invalidation back to their end.
+    tracker.ask("PING; PING");
+    assert!(tracker.told.iter().any(|told| told == "s" || told == "*"), "{frames}");
+}
+
+#[test]
+fn evicted_keys_are_invalidated_and_described_at_every_node() {
+    let flags =
+        ["--cluster-copies", "1", "--maxmemory-policy", "volatile-lru", "--enable-debug-command", "yes"];
+    let cluster = start("tracking-evicted", &[&PATIENT[..], &flags].concat());
+    cluster.is_led_at_home();
+    let holder = leader(&cluster, "a");
+    let mut writer = Plain::at(&cluster, holder);
+    writer.says(&format!("SET a {} EX 6000", "x".repeat(300_000)), "OK");
+    let described = [0, 1].map(|next| Plain::at(&cluster, holder + next).ask("DEBUG OBJECT a"));
+    let [here, relayed] = described.each_ref().map(|text| text.split(" lru:").next().unwrap());
+    assert_eq!(here, relayed);
+    let mut trackers = ["", "BCAST"].map(|mode| Tracker::at(&cluster, holder + 1, mode));
+    trackers.iter_mut().for_each(|tracker| assert_eq!(tracker.ask("STRLEN a"), "300000"));
+    writer.says("CONFIG SET maxmemory-clients 0 maxmemory 200kb", "OK");
+    writer.ask("SET {a}other 1");
+    trackers.iter_mut().for_each(|tracker| tracker.until_told("a"));
+    Plain::at(&cluster, holder + 1).says("EXISTS a; DEBUG OBJECT a", "0; -ERR");
 }
 
 #[test]
