@@ -250,8 +250,10 @@ impl<'a> Replicas<'a> {
         let of_peer = move |Peer { report: peer, pressure }: &'a Peer| {
             let bytes = |(id, replica): (&GroupId, &Replica)| {
                 let here = self.sizes(*id).filter(|_| replica.measure != Measure::Reported);
-                let here = here.filter(|shard| !self.outruns_source(shard, peer));
-                here.map_or(replica.bytes, |shard| replica.measure.to_peer(self.counted(shard, Some(peer))))
+                let Some(shard) = here else { return replica.bytes };
+                let counted = replica.measure.to_peer(self.counted(shard, Some(peer)));
+                // Evictions here have to lower the fill even if the peer stalls, or they would be repeated.
+                if self.outruns_source(shard, peer) { counted.min(replica.bytes) } else { counted }
             };
             let used = peer.shards.iter().map(bytes).fold(0, u64::saturating_add);
             Fill { limit: self.limit_of(peer), used, peer: Some(peer), pressure }
@@ -472,17 +474,21 @@ mod tests {
         let mut topology = Topology { slots: SlotMap::even(&[source]), ..Topology::default() };
         let wanted = [Wanted { slots: vec![(0, 0)], from: source, to: target }];
         assert!(topology.migrations.begin(&wanted, &topology.slots, |_| true, (0, true)));
-        let held =
-            [(source, 7000), (target, 0)].map(|(id, bytes)| (id, Replica { bytes, ..Replica::default() }));
-        let report = Report { limit: 9, shards: held.into(), ..Report::default() };
-        let peers = [Peer { report, pressure: Arc::default() }];
+        let here = shard.keyspace.usage().bytes as u64;
         let view = View::new(NodeId::from_bytes([1; 20]), topology.into());
         let replicas = Replicas {
             shards: &BTreeMap::from([(target, shard)]),
             view: Some(&view),
             budget: &Budget::default(),
         };
-        assert_eq!(replicas.fills(0, &peers).next().unwrap().used, 7000);
+        let used = |reported| {
+            let held = [(source, 7000), (target, reported)]
+                .map(|(id, bytes)| (id, Replica { bytes, ..Replica::default() }));
+            let report = Report { limit: 9, shards: held.into(), ..Report::default() };
+            replicas.fills(0, &[Peer { report, pressure: Arc::default() }]).map(|fill| fill.used).sum::<u64>()
+        };
+        assert_eq!(used(0), 7000);
+        assert_eq!(used(here + 500), 7000 + here, "what was evicted since the report is gone");
     }
 
     #[test]

@@ -20,11 +20,16 @@ pub async fn slot_bytes(context: &Context) -> Vec<SlotBytes> {
     for (shard, keyspace) in context.keyspaces.load_full().iter() {
         let mut slots = Vec::new();
         let mut looked_at = 0;
+        let mut wait = BriefWait::default();
         let keys = keyspace.usage().keys.max(1) as usize;
         for slot in (0..SLOTS as u16).filter(|slot| view.topology.slots.owner(*slot) == Some(*shard)) {
             let sample =
                 (keyspace.slot_len(slot).saturating_mul(SAMPLE) / keys).clamp(SLOT_SAMPLE.0, SLOT_SAMPLE.1);
-            slots.push(SlotBytes { first: slot, last: slot, bytes: estimate(keyspace, slot, sample) });
+            slots.push(SlotBytes {
+                first: slot,
+                last: slot,
+                bytes: estimate(keyspace, slot, sample, &mut wait),
+            });
             looked_at += sample;
             if looked_at >= SLOT_SAMPLE.1 {
                 looked_at = 0;
@@ -37,12 +42,12 @@ pub async fn slot_bytes(context: &Context) -> Vec<SlotBytes> {
 }
 
 /// A slot that a slow command holds is taken to have keys of the shard's mean size.
-fn estimate(keyspace: &Keyspace, slot: u16, sample: usize) -> u64 {
+fn estimate(keyspace: &Keyspace, slot: u16, sample: usize, wait: &mut BriefWait) -> u64 {
     let keys = keyspace.slot_len(slot) as u64;
     if keys == 0 {
         return 0;
     }
-    let Some(records) = BriefWait::default().lock(keyspace, slot) else {
+    let Some(records) = wait.lock(keyspace, slot) else {
         let usage = keyspace.usage();
         return keys * (usage.bytes.max(0) / usage.keys.max(1)) as u64;
     };
