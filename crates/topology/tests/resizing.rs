@@ -1,4 +1,4 @@
-//! What resizes cost, on a model of a cluster with one shard per node and equally large slots.
+//! What resizes cost, on a model of a cluster with one shard per node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -8,7 +8,6 @@ use slotcast_base::version::NEWEST;
 use slotcast_topology::arrangement::Wish;
 use slotcast_topology::capacity::{Limit, Sizes};
 use slotcast_topology::change::Change;
-use slotcast_topology::migrations::count;
 use slotcast_topology::planning::next_within;
 use slotcast_topology::{Node, Topology};
 use slotcast_wire::slot::SLOTS;
@@ -29,6 +28,10 @@ struct Model {
     /// The `maxmemory` of all nodes, which are a cache.
     limit: Option<u64>,
     silent: BTreeSet<NodeId>,
+    /// Nodes that have missed the last question about their sizes.
+    unknown: BTreeSet<NodeId>,
+    /// The bytes of all slots below each slot.
+    below: Vec<u64>,
 }
 
 /// What a resize has taken.
@@ -39,17 +42,34 @@ struct Cost {
     /// The most bytes that any node held at any moment.
     peak: u64,
     slowest_decision: Duration,
+    /// What the new nodes hold afterwards, over an equal part of what their zones hold. Doing too little would be cheap.
+    share: f64,
 }
 
 impl Model {
     fn formed(nodes: u8, zones: u8) -> Model {
-        let mut model = Model { topology: Topology::default(), zones, limit: None, silent: BTreeSet::new() };
+        let (silent, unknown) = Default::default();
+        let model =
+            Model { topology: Topology::default(), zones, limit: None, silent, unknown, below: Vec::new() };
+        let mut model = model.with_slots(|_| SLOT_BYTES);
         let meta = (1..=nodes).map(|n| (id(n), n.into())).collect();
         let all = (1..=nodes).map(|n| (id(n), model.node(n))).collect();
         model.apply(&Change::Form { nodes: all, meta, shards: nodes.into(), copies: COPIES });
         model.apply(&Change::Reshape(Wish { shards: Some(0), copies: Some(COPIES), ..Wish::default() }));
         model.settle();
         model
+    }
+
+    fn with_slots(mut self, bytes: impl Fn(u64) -> u64) -> Model {
+        self.below = vec![0];
+        for slot in 0..SLOTS {
+            self.below.push(self.below[slot] + bytes(slot as u64));
+        }
+        self
+    }
+
+    fn bytes(&self, (first, last): (u16, u16)) -> u64 {
+        self.below[usize::from(last) + 1] - self.below[usize::from(first)]
     }
 
     fn node(&self, n: u8) -> Node {
@@ -70,7 +90,7 @@ impl Model {
     fn shard_bytes(&self) -> BTreeMap<GroupId, u64> {
         let mut bytes = BTreeMap::from_iter(self.topology.shards.keys().map(|shard| (*shard, 0)));
         for range in self.topology.slots.ranges().iter() {
-            *bytes.entry(range.shard).or_default() += u64::from(range.last - range.first + 1) * SLOT_BYTES;
+            *bytes.entry(range.shard).or_default() += self.bytes((range.first, range.last));
         }
         bytes
     }
@@ -97,7 +117,7 @@ impl Model {
     /// The fullest node's bytes over the mean.
     fn imbalance(&self) -> f64 {
         (self.fullest() * self.topology.nodes.len() as u64) as f64
-            / ((SLOTS * COPIES) as u64 * SLOT_BYTES) as f64
+            / (COPIES as u64 * self.below[SLOTS]) as f64
     }
 
     fn ranges(&self) -> usize {
@@ -109,8 +129,14 @@ impl Model {
             .topology
             .nodes
             .keys()
+            .filter(|id| !self.unknown.contains(id))
             .filter_map(|id| Some((*id, Limit { bytes: self.limit?, evicts: true })));
-        let sizes = Sizes { shards: self.shard_bytes(), limits: limits.collect(), ..Sizes::default() };
+        let sizes = Sizes {
+            shards: self.shard_bytes(),
+            limits: limits.collect(),
+            unknown_nodes: &self.unknown | &self.silent,
+            ..Sizes::default()
+        };
         next_within(&self.topology, &self.silent, &sizes, 0)
     }
 
@@ -133,7 +159,7 @@ impl Model {
             };
             let followers = self.topology.shards[&open.to].copies.len() - 1;
             let hops = followers + usize::from(leader(open.from) != leader(open.to));
-            sent += (hops * count(&open.slots)) as u64 * SLOT_BYTES;
+            sent += hops as u64 * open.slots.iter().map(|range| self.bytes(*range)).sum::<u64>();
             let transfer = TransferId { migration: open.id, term: 1, turn: 1 };
             self.apply(&Change::Migrated { transfer, slots: open.slots, now: 0, failed: None });
             cost.peak = cost.peak.max(self.fullest());
@@ -168,8 +194,14 @@ impl Model {
         }
         let cost = self.settle();
         let used = self.used();
-        let least: u64 = nodes.into_iter().map(|n| used[&id(n)]).sum();
-        Cost { traffic: cost.traffic / least as f64, ..cost }
+        let least: u64 = nodes.clone().into_iter().map(|n| used[&id(n)]).sum();
+        let equal_part = |n| {
+            let zone = self.node(n).zone;
+            let peers = Vec::from_iter(used.iter().filter(|(id, _)| self.topology.nodes[id].zone == zone));
+            peers.iter().map(|(_, used)| **used).sum::<u64>() / peers.len() as u64
+        };
+        let share = least as f64 / nodes.into_iter().map(equal_part).sum::<u64>() as f64;
+        Cost { traffic: cost.traffic / least as f64, share, ..cost }
     }
 
     fn remove(&mut self, nodes: impl IntoIterator<Item = u8>) -> Cost {
@@ -200,14 +232,15 @@ fn check(what: &str, model: &Model, cost: &Cost) {
 fn a_hundred_nodes_have_at_most_500_ranges_and_are_about_equally_full() {
     for (step, zones) in [(1, 0), (1, 3), (3, 3), (10, 0), (97, 0)] {
         let mut model = Model::formed(3, zones);
-        let mut traffic: f64 = 0.0;
+        let (mut traffic, mut share) = (0.0_f64, f64::MAX);
         for first in (4..=100).step_by(step.into()) {
-            traffic = traffic.max(model.add(first..=(first + step - 1).min(100)).traffic);
+            let cost = model.add(first..=(first + step - 1).min(100));
+            (traffic, share) = (traffic.max(cost.traffic), share.min(cost.share));
         }
         let imbalance = model.imbalance();
         println!(
             "3 to 100 by {step}, {zones} zones: {} ranges, up to {traffic:.2} times the least traffic, the fullest node at {imbalance:.2} \
-             of the mean",
+             of the mean, new nodes at {share:.2} of an equal part or more",
             model.ranges()
         );
         assert!(model.ranges() <= 500);
@@ -270,6 +303,7 @@ fn any_node_can_leave_a_cluster_that_has_doubled() {
 fn a_nearly_full_cluster_spreads_the_keys_of_a_leaving_node() {
     let mut model = Model::formed(30, 0).filled(95);
     let cost = model.remove([4]);
+    println!("30 nodes at 95%, less one: {:.2} times the least traffic", cost.traffic);
     assert!(cost.peak < model.limit.unwrap() && (1.0..1.7).contains(&cost.traffic), "{cost:?}");
 }
 
@@ -283,7 +317,7 @@ fn a_zone_that_loses_a_node_evicts_no_keys_that_fit() {
             "{nodes} nodes in zones at {percent}%, less one: {:.2} times the least traffic",
             cost.traffic
         );
-        assert!(cost.peak < model.limit.unwrap(), "{nodes} nodes: {cost:?}");
+        assert!(cost.peak < model.limit.unwrap() && cost.traffic < 2.2, "{nodes} nodes: {cost:?}");
     }
 }
 
@@ -304,4 +338,75 @@ fn shards_of_unequal_size_stay_as_they_are() {
     let mut model = Model::formed(6, 0);
     (0..2000).for_each(|slot| model.topology.slots.assign(slot, GroupId(4)));
     assert_eq!(model.filled(99).next(), None);
+}
+
+#[test]
+fn nodes_that_miss_a_question_cost_no_keys() {
+    for (nodes, zones, percent) in [(6, 0, 80), (12, 3, 73)] {
+        let mut model = Model::formed(nodes, zones).filled(percent);
+        model.silent.insert(id(4));
+        model.apply(&Change::Reshape(Wish { without: vec![id(4)], ..Wish::default() }));
+        while let Some(change) = model.next() {
+            for n in 1..=nodes {
+                let (mut model, mut cost) = (model.clone(), Cost::default());
+                model.unknown.insert(id(n));
+                let Some(change) = model.next() else { continue };
+                model.perform(&change, &mut cost);
+                model.unknown.clear();
+                let peak = cost.peak.max(model.settle().peak);
+                assert!(peak < model.limit.unwrap(), "{nodes} nodes, without an answer of node {n}");
+            }
+            model.perform(&change, &mut Cost::default());
+        }
+    }
+}
+
+#[test]
+fn a_node_that_dies_during_a_shrink_is_replaced_at_once() {
+    for (staying, dead, percent) in [(3, 4..=9, 30), (5, 1..=9, 30), (5, 6..=9, 52), (5, 6..=9, 45)] {
+        for dead in dead {
+            let mut model = Model::formed(9, 0).filled(percent);
+            let mut cost = Cost::default();
+            model.apply(&Change::Reshape(Wish {
+                without: (staying + 1..=9).map(id).collect(),
+                ..Wish::default()
+            }));
+            model.perform(&model.next().unwrap(), &mut cost);
+            model.silent.insert(id(dead));
+            model.perform(&model.next().unwrap(), &mut cost);
+            let left = model.topology.shards.values().filter(|shard| shard.votes(id(dead))).count();
+            // The shard that ends next is not worth a new replica.
+            assert!(percent > 30 || left <= 1, "9 to {staying}: node {dead} still votes in {left} shards");
+            if dead <= staying {
+                model.apply(&Change::Reshape(Wish { without: vec![id(dead)], ..Wish::default() }));
+            }
+            let peak = cost.peak.max(model.settle().peak);
+            assert!(peak < model.limit.unwrap(), "9 to {staying} at {percent}%, node {dead}: {peak} bytes");
+        }
+    }
+}
+
+#[test]
+fn a_dead_nodes_replicas_go_where_there_is_room_during_a_shrink() {
+    let mut model = Model::formed(12, 0).filled(30);
+    model.apply(&Change::Reshape(Wish { without: vec![id(12)], ..Wish::default() }));
+    model.silent.insert(id(4));
+    for n in (1..=11).filter(|n| *n != 4) {
+        let mut model = model.clone();
+        // It is given no replica while its room is unknown.
+        model.unknown.insert(id(n));
+        model.perform(&model.next().unwrap(), &mut Cost::default());
+        assert!(model.topology.shards.values().all(|shard| !shard.votes(id(4))), "node {n}");
+    }
+}
+
+/// The planner takes the slots of a shard to be of one size.
+#[test]
+fn slots_of_unequal_size_come_and_go_without_evicting() {
+    let bytes = |slot: u64| SLOT_BYTES * (1 + (slot * slot * 7919 % 10_007 % 100).pow(2) / 100);
+    let mut model = Model::formed(6, 0).with_slots(bytes).filled(78);
+    let cost = model.remove([4]);
+    check("6 to 5 with unequal slots", &model, &cost);
+    let cost = model.add([7]);
+    check("5 to 6 with unequal slots", &model, &cost);
 }

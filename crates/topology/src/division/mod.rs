@@ -102,8 +102,11 @@ impl<'a> Case<'a> {
         // A replica that is on its way to a node that is away may never arrive.
         let is_moving =
             |shard: &Shard| !shard.leaving.is_empty() && !shard.voting().any(|id| self.is_away(id));
+        self.knows_limits() && !self.topology.shards.values().any(is_moving)
+    }
+
+    fn knows_limits(&self) -> bool {
         self.sizes.unknown_nodes.iter().all(|id| self.is_away(*id))
-            && !self.topology.shards.values().any(is_moving)
     }
 
     /// Whether a node may never return, so that nothing should wait for it.

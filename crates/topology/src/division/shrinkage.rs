@@ -72,8 +72,19 @@ impl Case<'_> {
     pub(super) fn shrink(&mut self, ending: &[GroupId]) -> Option<Resize> {
         let mut shards = self.topology.shards.values();
         let is_leaving = |shard: &Shard| shard.voting().any(|id| self.topology.removed.contains(&id));
-        if ending.is_empty() && !shards.clone().any(is_leaving) || !shards.all(|shard| self.is_sound(shard)) {
+        if ending.is_empty() && !shards.clone().any(is_leaving)
+            || !shards.all(|shard| self.is_sound(shard, |id| self.is_away(id)))
+        {
             return None;
+        }
+        let repairs = self.repairs(ending);
+        if !repairs.is_empty() {
+            return Some(Resize::Step(placing(repairs)));
+        }
+        // A node that has missed a question will answer the next, or fall silent.
+        let is_unheard = |id| self.is_away(id) || self.sizes.unknown_nodes.contains(&id);
+        if !self.topology.shards.values().all(|shard| self.is_sound(shard, is_unheard)) {
+            return Some(Resize::Pending);
         }
         let goal = Goal { ending, ..Goal::even(self.wanted_voters) };
         let unlimited = &mut Capacity::new(self.topology, &Sizes::default());
@@ -94,6 +105,9 @@ impl Case<'_> {
             if is_reachable {
                 return (!moves.is_empty() && !self.is_settled()).then_some(Resize::Pending);
             }
+            if !self.knows_limits() {
+                return Some(Resize::Pending);
+            }
             return self
                 .lighten(&moves)
                 .map(|step| if self.is_settled() { Resize::Step(step) } else { Resize::Pending });
@@ -105,6 +119,52 @@ impl Case<'_> {
             return Some(Resize::Pending);
         }
         self.one_less(ending, &moves).map(Resize::Step)
+    }
+
+    /// Replaces silent voters wherever there is room now, since the end state may be far off. The first `ending` shard is gone sooner
+    /// than it is repaired, and a removed node's replica of a lasting shard goes straight to its place in the end state.
+    fn repairs(&self, ending: &[GroupId]) -> Moves {
+        if self.silent.is_empty() {
+            return Moves::new();
+        }
+        let goal = Goal {
+            evens_out: false,
+            ending: &ending[..ending.len().min(1)],
+            ..Goal::even(self.wanted_voters)
+        };
+        let mut moves = placement::changes(self.topology, self.silent, goal, &mut self.capacity.clone());
+        moves.retain(|group, place| {
+            let mut dropped = self
+                .silent
+                .difference(&place.copies)
+                .filter(|id| ending.contains(group) || !self.topology.removed.contains(id));
+            self.topology.shards.get(group).is_some_and(|shard| dropped.any(|id| shard.votes(*id)))
+        });
+        let mut capacity = self.capacity.clone();
+        let mut repairs = self.lossless(&moves, true);
+        repairs.retain(|group, place| {
+            let is_harmless = !ending.contains(group)
+                || place
+                    .copies
+                    .iter()
+                    .all(|id| capacity.holds(*id, *group) || self.can_spare(&capacity, *id, *group, ending));
+            if is_harmless {
+                place.copies.iter().for_each(|id| capacity.assign(*id, *group));
+            }
+            is_harmless
+        });
+        repairs
+    }
+
+    /// Whether a node has room for one more `ending` shard on top of its share of the end state, which may arrive before that shard ends.
+    fn can_spare(&self, capacity: &Capacity, id: NodeId, shard: GroupId, ending: &[GroupId]) -> bool {
+        let all = self.topology.shards.keys().copied().collect();
+        let total = self.sizes.shards.values().copied().fold(0, u64::saturating_add);
+        let share =
+            (total / self.topology.at_home().count().max(1) as u64).saturating_mul(self.wanted_voters as u64);
+        let held = ending.iter().copied().filter(|it| *it == shard || capacity.holds(id, *it)).collect();
+        capacity.lossless_excess(id, &all).is_none()
+            || capacity.lossless_room(id, &held).is_none_or(|room| room >= share)
     }
 
     /// Moves slots out of a shard of a node that is to have one replica more than others of its zone, and lacks the room for that. They go
@@ -152,11 +212,10 @@ impl Case<'_> {
     }
 
     /// Whether a shard works, and lacks nothing but a replacement for some voters.
-    fn is_sound(&self, shard: &Shard) -> bool {
-        let answers = |id: &NodeId| !self.silent.contains(id) && !self.sizes.unknown_nodes.contains(id);
+    fn is_sound(&self, shard: &Shard, is_down: impl Fn(NodeId) -> bool) -> bool {
         let voters = shard.voting().count();
         voters >= self.wanted_voters
-            && 2 * shard.voting().filter(answers).count() > voters
+            && 2 * shard.voting().filter(|id| !is_down(*id)).count() > voters
             && shard.voting().all(|id| self.topology.is_at_home(id))
     }
 
@@ -209,20 +268,41 @@ impl Case<'_> {
         self.if_room(wanted.collect())
     }
 
-    /// Deals so many of a shard's slots out to the `targets` whose nodes have most room. `None`: they do not fit.
+    /// Deals so many of a shard's slots out to the `targets`: to its neighbours while they have room, unless the rest would not fit
+    /// then. `None`: they do not fit.
     fn by_room(
         &self,
         from: GroupId,
-        mut left: usize,
+        slots: usize,
         targets: impl Iterator<Item = GroupId>,
+        rooms: Rooms,
+    ) -> Option<Vec<(GroupId, usize)>> {
+        let targets = Vec::from_iter(targets);
+        let candidates = self.candidates(&self.topology.shards.get(&from)?.voting().collect());
+        let neighbours = candidates.iter().filter(|it| it.is_neighbour).map(|it| it.shard).collect();
+        self.in_portions(from, slots, &targets, &neighbours, rooms.clone())
+            .or_else(|| self.in_portions(from, slots, &targets, &BTreeSet::new(), rooms))
+    }
+
+    /// Gives each portion to the target whose nodes have most room, among the `preferred` ones while it fits there.
+    fn in_portions(
+        &self,
+        from: GroupId,
+        mut left: usize,
+        targets: &[GroupId],
+        preferred: &BTreeSet<GroupId>,
         mut rooms: Rooms,
     ) -> Option<Vec<(GroupId, usize)>> {
-        let mut taken = Vec::from_iter(targets.map(|shard| (shard, 0)));
+        let mut taken = Vec::from_iter(targets.iter().map(|shard| (*shard, 0)));
         let portion = left.div_ceil(PORTIONS);
         while left > 0 {
             let slots = portion.min(left);
-            let (to, count) = taken.iter_mut().max_by_key(|(to, count)| (rooms.of(*to), Reverse(*count)))?;
-            if !rooms.hold([(*to, self.bytes(from, slots))]) {
+            let bytes = self.bytes(from, slots);
+            let (to, count) = taken.iter_mut().max_by_key(|(to, count)| {
+                let room = rooms.of(*to);
+                (room >= bytes && preferred.contains(to), room, Reverse(*count))
+            })?;
+            if !rooms.hold([(*to, bytes)]) {
                 return None;
             }
             *count += slots;
