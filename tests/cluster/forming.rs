@@ -84,6 +84,7 @@ fn seeds_that_disagree_are_named_until_an_operator_has_chosen() {
         until(LIMIT, words, || (0..3).any(warns));
     }
     confirm(cluster.ports[1], "CLUSTER ARRANGE SHARDS 3");
-    let health = health();
-    assert!(!health.contains("cluster-shards") && health.contains("Nodes differ in timeout"), "{health}");
+    // The reply comes from the metadata group's leader, which may be a moment ahead of this node.
+    until(LIMIT, "the choice ends the remark", || !health().contains("cluster-shards"));
+    assert!(health().contains("Nodes differ in timeout"));
 }

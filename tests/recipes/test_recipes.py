@@ -16,7 +16,7 @@ import pytest
 import printed
 import projects
 from application import Application
-from deployment import NODES, VICTIM
+from deployment import VICTIM
 from on_slotcast import OnSlotcast
 
 
@@ -25,6 +25,8 @@ class Layout(NamedTuple):
     shards: int
     is_secure: bool = False
     server: str = "slotcast"
+    nodes: tuple[int, ...] = (1, 2, 3)
+    event: str = "kill"
 
 
 PRODUCTION = Layout("TLS and password", 1, is_secure=True)
@@ -51,7 +53,7 @@ def lose_other_nodes(cluster, sites, outcomes):
     cluster.start(VICTIM)
     cluster.wait_healthy()
     master = cluster.named_master(VICTIM)
-    frozen, killed = sorted(set(NODES) - {VICTIM}, key=lambda node: node != master)
+    frozen, killed = sorted(set(cluster.scenario.nodes) - {VICTIM}, key=lambda node: node != master)
     # A frozen node closes no connection, like a machine without power, so a request is in flight when the client gives it up.
     cluster.send(frozen, signal.SIGSTOP)
     sites = check(outcomes, sites, OUTLASTS_SILENCE, Application.use)
