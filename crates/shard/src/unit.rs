@@ -150,7 +150,6 @@ impl Shard {
                 is_answered && is_affordable(&locked, (command, *args), occasion, reply.mark() - start);
             // An entry's EVAL_RO changes which texts are known.
             if are_apart && !is_answered && !command.may_change(*args) && !command.runs_scripts() {
-                note_misses(command, &mut locked, *args);
                 continue;
             }
             if !command.is_write() {
