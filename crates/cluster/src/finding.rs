@@ -23,7 +23,7 @@ use slotcast_net::bus::call::Peer;
 use slotcast_raft::groups::Groups;
 use slotcast_topology::change::Change;
 use slotcast_topology::{Node, Topology};
-use tokio::time::{Instant, sleep_until, timeout, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 use crate::leaving::take_leave;
 use crate::meta::gathering::introduce;
@@ -36,6 +36,8 @@ use crate::view_publisher::ViewPublisher;
 
 /// Between two rounds.
 const ROUND: Duration = Duration::from_millis(500);
+/// Between two calls to a stranger. While a large cluster starts, most nodes are strangers and the view changes all the time.
+const BECKON_PAUSE: Duration = Duration::from_millis(100);
 /// For the seeds' names; one that takes longer is asked for again in the next round.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(1);
 /// For the answers of all nodes; the leader asks back before it answers.
@@ -179,7 +181,9 @@ pub(super) async fn beckon(identity: Arc<NodeIdentity>, views: Arc<ViewPublisher
                 |id: &NodeId| !view.topology.nodes.contains_key(id) || view.unreachable.contains(id);
             let strangers =
                 bus.answering().into_iter().filter(|peer| peer.node.as_ref().is_some_and(is_stranger));
-            join_all(strangers.map(|peer| ask(bus, peer, &request, ROUND))).await;
+            if !join_all(strangers.map(|peer| ask(bus, peer, &request, ROUND))).await.is_empty() {
+                sleep(BECKON_PAUSE).await;
+            }
         }
         tokio::select! {
             biased;

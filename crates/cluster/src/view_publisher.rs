@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use futures::future::join_all;
+use futures::stream::{FuturesUnordered, StreamExt};
 use parking_lot::Mutex;
 use slotcast_base::id::{GroupId, MemberId, NodeId};
 use slotcast_net::bus::Bus;
@@ -17,10 +17,10 @@ use slotcast_net::bus::call::Peer;
 use slotcast_topology::bulletin::{Bulletin, Lead, Offer, newest_leads};
 use slotcast_topology::view::{Past, SeenLeadership, View};
 use slotcast_topology::{Leadership, Node, Topology};
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep};
 
-use crate::meta::message::{Hello, hello};
+use crate::meta::message::hello;
 
 /// Between two questions to a node that is not in the life the topology names.
 const ASK_AGAIN: Duration = Duration::from_millis(100);
@@ -45,6 +45,8 @@ pub struct ViewPublisher {
     view: Arc<ArcSwap<View>>,
     changes: watch::Sender<u64>,
     own_bulletin: watch::Sender<Arc<Bulletin>>,
+    /// Facts from other nodes have come. One event makes all of them speak, and one view is built for all that have been heard by then.
+    news: Notify,
 }
 
 impl ViewPublisher {
@@ -58,7 +60,8 @@ impl ViewPublisher {
         let view = View { past, ..View::new(bus.me(), topology.borrow().clone()) };
         let view = Arc::new(ArcSwap::from_pointee(view));
         let (facts, changes) = (Mutex::default(), watch::Sender::new(0));
-        ViewPublisher { bus, topology, waits, facts, view, changes, own_bulletin: watch::Sender::default() }
+        let (own_bulletin, news) = Default::default();
+        ViewPublisher { bus, topology, waits, facts, view, changes, own_bulletin, news }
     }
 
     /// Where the current view is found.
@@ -118,7 +121,7 @@ impl ViewPublisher {
             Some(bulletin) => facts.bulletins.insert(node, Arc::new(bulletin)),
             None => facts.bulletins.remove(&node),
         };
-        self.publish(&facts);
+        self.news.notify_one();
     }
 
     /// Publishes the same view once more.
@@ -132,14 +135,31 @@ impl ViewPublisher {
     pub async fn follow(&self) {
         let (mut topology, mut reachability) = (self.topology.clone(), self.bus.reachability());
         let mut waits = self.waits.clone();
+        // Questions outlive changes: a busy cluster's topology can change faster than its nodes answer.
+        let mut questions = FuturesUnordered::new();
+        let mut asked = BTreeSet::new();
         loop {
             self.publish(&self.facts.lock());
+            for (id, peer) in self.strangers() {
+                let connection = self.bus.connections(id);
+                if asked.insert((id, connection)) {
+                    questions.push(async move {
+                        self.meet(peer, connection).await;
+                        sleep(ASK_AGAIN).await;
+                        (id, connection)
+                    });
+                }
+            }
             let ended = tokio::select! {
                 biased;
+                Some(question) = questions.next() => {
+                    asked.remove(&question);
+                    false
+                }
                 changed = topology.changed() => changed.is_err(),
                 changed = reachability.changed() => changed.is_err(),
                 changed = waits.changed() => changed.is_err(),
-                () = self.ask_strangers() => false,
+                () = self.news.notified() => false,
             };
             if ended {
                 return;
@@ -147,37 +167,31 @@ impl ViewPublisher {
         }
     }
 
-    /// Asks the nodes that answer and are not known to be in the life the topology names; for ever, if there is
-    /// none. Those that have announced their stop are asked too: the announcement may be a late one of their last process.
-    async fn ask_strangers(&self) {
+    /// The nodes that answer and are not known to be in the life the topology names. Those that have announced their stop are among
+    /// them: the announcement may be a late one of their last process.
+    fn strangers(&self) -> Vec<(NodeId, Peer)> {
         let topology = self.topology.borrow().clone();
-        let strangers: Vec<(Peer, u64)> = topology
+        let facts = self.facts.lock();
+        topology
             .nodes
             .iter()
             .filter(|(id, _)| **id != self.bus.me() && self.bus.is_reachable(**id))
-            .filter(|(id, node)| self.bus.is_stopping(**id) || !self.is_met(&self.facts.lock(), **id, node))
-            .map(|(id, node)| (Peer { node: Some(*id), addr: node.bus }, self.bus.connections(*id)))
-            .collect();
-        if strangers.is_empty() {
-            return std::future::pending().await;
-        }
-        let ask = async |(peer, connection): &(Peer, u64)| (hello(&self.bus, *peer).await, *connection);
-        let answers = join_all(strangers.iter().map(ask)).await;
-        self.learn(answers);
-        sleep(ASK_AGAIN).await;
+            .filter(|(id, node)| self.bus.is_stopping(**id) || !self.is_met(&facts, **id, node))
+            .map(|(id, node)| (*id, Peer { node: Some(*id), addr: node.bus }))
+            .collect()
     }
 
-    fn learn(&self, answers: Vec<(Result<Hello, String>, u64)>) {
-        let mut facts = self.facts.lock();
-        for (answer, connection) in answers {
-            if let Ok(hello) = answer {
-                facts.lives.insert(hello.id, (hello.node.incarnation, connection));
-                if !hello.is_stopping {
-                    self.bus.forget_stopping(hello.id);
-                }
-            }
+    async fn meet(&self, peer: Peer, connection: u64) {
+        let Ok(hello) = hello(&self.bus, peer).await else { return };
+        // An answer on an earlier connection may have been overtaken.
+        if self.bus.connections(hello.id) != connection {
+            return;
         }
-        self.publish(&facts);
+        self.facts.lock().lives.insert(hello.id, (hello.node.incarnation, connection));
+        if !hello.is_stopping {
+            self.bus.forget_stopping(hello.id);
+        }
+        self.news.notify_one();
     }
 
     fn is_met(&self, facts: &Facts, id: NodeId, node: &Node) -> bool {
