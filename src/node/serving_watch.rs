@@ -15,7 +15,7 @@ use slotcast_cluster::Cluster;
 use slotcast_raft::wal::flush::Condition;
 use slotcast_session::context::Context;
 use slotcast_session::shared::outage::Outage;
-use slotcast_session::shared::serving::MEETING;
+use slotcast_session::shared::serving::{MEETING, Serving};
 use slotcast_shard::log::piece::OUTCOME_TIMEOUT;
 use slotcast_topology::Shard;
 use slotcast_topology::bulletin::Offer;
@@ -82,7 +82,7 @@ impl Watch {
             self.was_to_stay = Some(stays);
         }
         self.lasted = seen.map_or(Duration::ZERO, |_| self.lasted + passed);
-        self.lacking.look(topology.shards.keys().copied().filter(|shard| view.lacks(*shard)), passed);
+        self.lacking.look(view.lacking(), passed);
         self.better_elsewhere.look(view.served_better_elsewhere(), passed);
         let is_outdone = !self.ignores_better_nodes && !self.better_elsewhere.reaching(grace).is_empty();
         let is_here =
@@ -157,6 +157,9 @@ pub async fn watch(context: Arc<Context>, cluster: Arc<Cluster>) {
             observations.last_without_topology.store(context.clock.now(), Relaxed);
         }
         observations.has_arrived.store(watch.has_arrived(&view, is_behind, passed), Relaxed);
+        if !observations.has_been_ready.load(Relaxed) && context.serving_in(&view) == Serving::Ready {
+            observations.has_been_ready.store(true, Relaxed);
+        }
         observations.lost_majorities.store(Arc::new(watch.lost_majorities(&context, &view, Instant::now())));
         let grace = context.config.live().cluster_park_timeout.max(OUTCOME_TIMEOUT) + MARGIN;
         let has_disk_failed =

@@ -21,6 +21,8 @@ const GRACE: u64 = 5_900;
 const NOTICE: u64 = 2_400;
 /// Every node knows a new leader within this time (ms).
 const FAILOVER: u64 = 2_000;
+/// The replicas of dead nodes are given to others within this time (ms).
+const REPLACEMENT: u64 = 30_000;
 
 /// Lets it happen; what came of it in words. `None`: it does not come to an end.
 pub fn tell(world: &mut World, seed: u64) -> Option<String> {
@@ -97,6 +99,16 @@ fn lose_shard(world: &mut World, seed: u64) -> Option<()> {
     let mut clients = connect(world);
     let spared = kill(world, &dead, seed);
     world.step_until(GRACE + NOTICE, |_| false);
+    if !requires_full_coverage(seed) {
+        // The shard's new replicas stay empty, which is no fault of their nodes.
+        let is_replaced = |topology: Arc<Topology>| {
+            let mut voters = topology.shards.values().take(1).flat_map(|shard| shard.voting());
+            voters.all(|id| !dead.contains(&Port::Cluster.node_of(topology.nodes[&id].port)))
+        };
+        let is_replaced = world.step_until(REPLACEMENT, |world| is_replaced(self::topology(world)));
+        expect(world, "the dead nodes' replicas are given to others", is_replaced, true);
+        world.step_until(FAILOVER, |_| false);
+    }
     expect(
         world,
         "closed for a lost shard",

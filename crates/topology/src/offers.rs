@@ -22,18 +22,29 @@ impl View {
         self.leader(shard).is_none_or(|leader| self.denies_leading(leader, shard))
     }
 
+    /// The shards with slots that this node [lacks](Self::lacks).
+    pub fn lacking(&self) -> BTreeSet<GroupId> {
+        let has_slots = |shard: &GroupId| !self.topology.slots.ranges_of(*shard).is_empty();
+        self.topology.shards.keys().copied().filter(|shard| self.lacks(*shard) && has_slots(shard)).collect()
+    }
+
     /// Whether a node has given up its clients to the others. After an outage of all nodes none has, as none knows its offer at once.
     pub fn has_yielded(&self, node: NodeId) -> bool {
+        let serves =
+            |id: &NodeId| matches!(self.offer_of(*id), Some(Offer::AllBut(_))) && self.is_available(*id);
         match self.offer_of(node) {
             Some(Offer::Elsewhere) => true,
-            Some(Offer::Nothing) => matches!(self.offer_of(self.me), Some(Offer::AllBut(_))),
+            Some(Offer::Nothing) => self.bulletins.keys().any(serves),
             _ => false,
         }
     }
 
     /// The nodes that say that they are cut off. One that still reaches a majority of a shard could lead it, but for hardly anybody.
+    ///
+    /// If this node is one of them, so are those that it does not hear. They may do no better, and would hand its leaderships back.
     pub fn cut_off_nodes(&self) -> BTreeSet<NodeId> {
-        self.bulletins.keys().copied().filter(|id| self.offer_of(*id) == Some(&Offer::Nothing)).collect()
+        let offer = |id: NodeId| self.offer_of(id).or(self.offer_of(self.me));
+        self.topology.nodes.keys().copied().filter(|id| offer(*id) == Some(&Offer::Nothing)).collect()
     }
 
     /// Offers count once all nodes hear them: Sentinels have to agree, and so have a shard's leaders.
@@ -44,8 +55,7 @@ impl View {
 
     /// The shards that this node lacks, and that its clients would get at some node in reach without losing any other.
     pub fn served_better_elsewhere(&self) -> BTreeSet<GroupId> {
-        let lacking: BTreeSet<GroupId> =
-            self.topology.shards.keys().copied().filter(|shard| self.lacks(*shard)).collect();
+        let lacking = self.lacking();
         let has_port = |id| self.topology.nodes.get(&id).is_some_and(|node| !node.standalone.are_none());
         let mut better = BTreeSet::new();
         for id in self.bulletins.keys().filter(|id| **id != self.me) {
@@ -134,8 +144,34 @@ mod tests {
         let mut view = view();
         offer(&mut view, 2, Offer::Nothing);
         assert!(view.has_yielded(id(2)));
-        offer(&mut view, 1, Offer::Unknown);
+        offer(&mut view, 1, Offer::Elsewhere);
+        assert!(view.has_yielded(id(2)), "this node sends its clients to a third one");
+        for node in [1, 3, 4, 5] {
+            offer(&mut view, node, Offer::Unknown);
+        }
         assert!(!view.has_yielded(id(2)));
+    }
+
+    #[test]
+    fn a_node_that_is_cut_off_expects_no_more_of_those_that_it_does_not_hear() {
+        let mut view = view();
+        view.bulletins.remove(&id(2));
+        assert_eq!(view.cut_off_nodes(), [].into());
+        offer(&mut view, 1, Offer::Nothing);
+        assert_eq!(view.cut_off_nodes(), [id(1), id(2)].into());
+    }
+
+    #[test]
+    fn a_shard_without_slots_is_no_reason_to_go_elsewhere() {
+        let mut view = view();
+        let (missed, other) = (shard_of(&view, 2), shard_of(&view, 3));
+        view.unreachable.insert(id(2));
+        assert_eq!(view.served_better_elsewhere(), [missed].into());
+        let slots = &mut Arc::make_mut(&mut view.topology).slots;
+        for slot in 0..slotcast_wire::slot::SLOTS as u16 {
+            slots.assign(slot, other);
+        }
+        assert_eq!(view.served_better_elsewhere(), [].into());
     }
 
     #[test]

@@ -59,6 +59,8 @@ pub struct Observations {
     pub replaced_in: AtomicU64,
     /// The node has met all others since it learnt the topology, or has had time to.
     pub has_arrived: AtomicBool,
+    /// The node has been ready since its start.
+    pub has_been_ready: AtomicBool,
     /// The shards whose leaders have lacked a majority for seconds.
     pub lost_majorities: ArcSwap<BTreeSet<GroupId>>,
 }

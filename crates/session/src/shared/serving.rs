@@ -136,14 +136,16 @@ impl Context {
                 || group.as_of().is_some_and(|as_of| now.saturating_duration_since(as_of) <= FRESH)
         };
         let may_lack = self.may_lack_shards(view);
+        let has_been_ready = self.observations.has_been_ready.load(Relaxed);
         view.topology.shards.keys().find_map(|shard| {
             if !may_lack && !view.reaches_quorum(*shard) {
                 return Some(Hindrance::NoQuorum(*shard));
             }
-            // A replica that has not caught up since the node's start is never excused: restarts are paced by this.
-            let is_excused = |group: &Group| may_lack && view.lacks(*shard) && group.as_of().is_some();
-            let is_stale = view.keeps_copy(*shard)
-                && !groups.get(shard).is_some_and(|group| is_fresh(group) || is_excused(group));
+            let group = groups.get(shard);
+            // Restarts are paced by this, so a node is first ready when each of its replicas has caught up.
+            let has_started = has_been_ready || group.is_some_and(|group| group.as_of().is_some());
+            let is_excused = may_lack && view.lacks(*shard) && has_started;
+            let is_stale = view.keeps_copy(*shard) && !is_excused && !group.is_some_and(is_fresh);
             is_stale.then_some(Hindrance::Stale(*shard))
         })
     }
