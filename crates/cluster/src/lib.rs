@@ -115,8 +115,8 @@ impl Cluster {
         if over {
             identity.forget(false).await;
         }
-        service::serve(&identity);
         let view_publisher = Arc::new(ViewPublisher::new(bus.clone(), topology, identity.waits(), past));
+        service::serve(&identity, view_publisher.view());
         bulletins::serve(&bus, &view_publisher);
         let (open, opened) = watch::channel(OpenShards::default());
         let shards = Shards {

@@ -6,9 +6,9 @@ use std::time::Duration;
 use slotcast_testkit::client::connect;
 use slotcast_testkit::node::succeeds;
 
-use super::{TAGS, dir, files, health_says, lose, said, until};
+use super::{TAGS, dir, files, health_says, lose, read_copy, said, until};
 use crate::nodes::{Cluster, Connection, ask};
-use crate::standalone::{OFFSET, planned};
+use crate::standalone::{OFFSET, leader, planned};
 
 const LIBRARY: &str = "#!lua name=lib\nredis.register_function('one', function() return 1 end)";
 const SCRIPT: &str = "return 2";
@@ -195,6 +195,34 @@ fn a_node_that_was_removed_keeps_its_files_and_its_migrations_end() {
         },
     );
     assert_eq!(salvaged(&cluster, 2), "1");
+}
+
+#[test]
+fn a_node_that_was_replaced_keeps_its_replica_of_a_shard_that_nobody_leads() {
+    let mut cluster = planned(5, "replaced-last", &["--cluster-copies", "2"]).serving();
+    is_good(&cluster, 0);
+    let first = leader(&cluster, KEY);
+    assert_eq!(plain(&cluster, first, &format!("SET {KEY} old")), "+OK");
+    let has_key = |n: &usize| *n != first && read_copy(cluster.ports[*n], KEY) == "old";
+    let second = until(|| (0..5).find(has_key), Option::is_some).unwrap();
+    let former = said(cluster.ports[second], "CLUSTER MYID");
+    cluster.kill(first);
+    cluster.kill(second);
+    let (own, away) = (dir(&cluster, second), cluster.dir.join("away"));
+    std::fs::rename(&own, &away).unwrap();
+    std::fs::create_dir(&own).unwrap();
+    cluster.run(second);
+    let has_taken_over = |nodes: &String| nodes.lines().count() == 5 && !nodes.contains(&former);
+    until(|| said(cluster.ports[second], "CLUSTER NODES"), has_taken_over);
+
+    cluster.kill(second);
+    std::fs::remove_dir_all(&own).unwrap();
+    std::fs::rename(&away, &own).unwrap();
+    cluster.run(second);
+    health_says(cluster.ports[second], "has set files aside");
+    let folder = files(own.join("set-aside")).remove(0);
+    let report = succeeds(&["--salvage", folder.to_str().unwrap()]);
+    assert!(report.lines().last().unwrap().starts_with("1 "), "{report}");
 }
 
 #[test]

@@ -175,8 +175,8 @@ pub enum Request {
     Stopping,
     /// Evict keys for a replica that you are to get. Since version 7; answered by [`Answer::Hello`].
     Reserve(Reservation),
-    /// Which shards of this cluster were abandoned? Since version 8; answered by [`Answer::Abandoned`].
-    Abandoned(ClusterId),
+    /// Which shards of this cluster are lost? Since version 8; answered by [`Answer::Losses`].
+    Losses(ClusterId),
 }
 
 /// A node's answer.
@@ -204,7 +204,12 @@ pub enum Answer {
     /// These.
     Copies(Copies),
     /// These shards.
-    Abandoned(Abandonments),
+    Losses {
+        /// Those that were given up.
+        abandoned: Abandonments,
+        /// Those of which I find no leader.
+        lacking: BTreeSet<GroupId>,
+    },
     /// This; none: I have no host name, or am not empty.
     EmptyName(Option<String>),
     /// Ask the leader: this one, as far as I know.

@@ -7,12 +7,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use arc_swap::ArcSwap;
 use bytes::Bytes;
 use slotcast_base::id::NodeId;
 use slotcast_net::bus::call::Peer;
 use slotcast_topology::Node;
 use slotcast_topology::capacity::Reservation;
 use slotcast_topology::change::Change;
+use slotcast_topology::view::View;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
@@ -31,8 +33,8 @@ const HELLO_ATTEMPTS: usize = 4;
 const HELLO_PAUSE: Duration = Duration::from_millis(100);
 
 /// Answers on the identity's bus from now on.
-pub fn serve(identity: &Arc<NodeIdentity>) {
-    let desk = Arc::new(Desk { identity: identity.clone(), free: Semaphore::new(AT_ONCE) });
+pub fn serve(identity: &Arc<NodeIdentity>, view: Arc<ArcSwap<View>>) {
+    let desk = Arc::new(Desk { identity: identity.clone(), view, free: Semaphore::new(AT_ONCE) });
     let answer = move |from: NodeId, body: Bytes| {
         let desk = desk.clone();
         let answered = async move { encode(&desk.answer(from, &body).await) };
@@ -52,6 +54,7 @@ fn empty_name(identity: &NodeIdentity) -> Option<String> {
 
 struct Desk {
     identity: Arc<NodeIdentity>,
+    view: Arc<ArcSwap<View>>,
     free: Semaphore,
 }
 
@@ -116,7 +119,7 @@ impl Desk {
                 Answer::Unavailable("it is not back yet".into())
             }
             Request::Copies => Answer::Copies(self.identity.copies()),
-            Request::Abandoned(cluster) => self.identity.tell_abandoned(cluster),
+            Request::Losses(cluster) => self.identity.tell_losses(cluster, &self.view.load()),
             Request::Follow(call) => follow(&self.identity, call).await,
             Request::Propose(change) if !change.may_be_asked_by(from) => foreign(from),
             Request::Propose(change) => self.propose(from, &change).await,
