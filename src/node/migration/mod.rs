@@ -551,7 +551,11 @@ impl Taker {
     /// Whether the target shard's nodes may grow by so many bytes. Where keys may go when memory is short, they do.
     fn has_room(&self, target: GroupId, id: TransferId, bytes: usize) -> bool {
         let live = self.config.live();
-        if bytes < STEP_BYTES / 2 || live.maxmemory_policy != EvictionPolicy::NoEviction {
+        // An abandoned shard gets no keys with its slots, and stays closed until it has them.
+        if id.migration == REOPENING
+            || bytes < STEP_BYTES / 2
+            || live.maxmemory_policy != EvictionPolicy::NoEviction
+        {
             return true;
         }
         let bytes = bytes as u64;

@@ -34,8 +34,9 @@ pub fn adopted_from(
 ) -> Result<Vec<(TransferId, Ranges)>, String> {
     let (case, migrations) = (Case { view, nodes }, &view.topology.migrations);
     let mut adopted = Vec::new();
-    for open in migrations.open.iter().filter(|open| lost.contains(&open.from) && migrations.is_at_work(open))
-    {
+    // A survey halts all migrations, but their targets keep what they had adopted before it.
+    let has_begun = |open| migrations.survey.is_some() || migrations.is_at_work(open);
+    for open in migrations.open.iter().filter(|open| lost.contains(&open.from) && has_begun(open)) {
         let said = case.reports().filter_map(|(_, report)| report.adopted.get(&open.id));
         match said.max_by_key(|(transfer, _)| *transfer) {
             Some(slots) => adopted.push(slots.clone()),
@@ -131,6 +132,12 @@ impl Case<'_> {
                 self.caveat()
             ));
         }
+        // Its log may name other voters than the topology does.
+        if topology.version >= version::ABANDONED_SHARDS
+            && holders(shard).any(|node| self.is_loading(node, id))
+        {
+            return None;
+        }
         let remedy = if self.has_lost_metadata() || holders(shard).any(|node| self.has_some_of(node, id)) {
             RECOVER.to_owned()
         } else if self.check_lost(id).is_ok() && topology.version >= version::ABANDONED_SHARDS {
@@ -144,6 +151,13 @@ impl Case<'_> {
             _ => "If they are gone for good",
         };
         Some(format!("{condition}, {remedy}.{}", self.caveat()))
+    }
+
+    fn is_loading(&self, id: NodeId, shard: GroupId) -> bool {
+        let is_open = |standing: &Standing| {
+            standing.electorates.contains_key(&shard) || standing.positions.contains_key(&shard)
+        };
+        !self.has_lost(id, shard) && self.standing_of(id).is_some_and(|standing| !is_open(standing))
     }
 
     fn has_some_of(&self, id: NodeId, shard: GroupId) -> bool {
@@ -256,7 +270,8 @@ mod tests {
             let said = voters.iter().map(|voters| (LOST, Electorate { last: (1, 7), voters: sets(voters) }));
             nodes.insert(id(2), says(&[2], &[3], Standing { electorates: said.collect(), ..governed() }));
             let is_advised = advice(&view, &nodes).iter().any(|sentence| sentence.contains(RECOVER));
-            assert_eq!(is_advised, is_stranded, "{voters:?}");
+            let is_loading = voters.is_none();
+            assert_eq!(is_advised, is_stranded && !is_loading, "{voters:?}");
             let stranded = view.topology.stranded(&answers, &nodes);
             assert_eq!(stranded.get(&LOST), is_stranded.then_some(&Some((id(2), copy))), "{voters:?}");
         }
@@ -274,6 +289,8 @@ mod tests {
             id(2),
             Known::Says(Report { adopted: [(1, adopted.clone())].into(), ..leading(&[2]) }, 0),
         );
+        assert_eq!(adopted_from(&view, &nodes, &lost), Ok(vec![adopted.clone()]));
+        Arc::make_mut(&mut view.topology).migrations.survey = Some(Default::default());
         assert_eq!(adopted_from(&view, &nodes, &lost), Ok(vec![adopted]));
         nodes.insert(id(2), says(&[], &[3], Standing { empty: [GroupId(2)].into(), ..governed() }));
         assert_eq!(adopted_from(&view, &nodes, &lost), Ok(Vec::new()), "the target is lost too");
