@@ -177,6 +177,8 @@ impl Director<'_> {
         scene.avoided.borrow_mut().extend([victim, other]);
         network.cut(Sender::Node(other), victim).await?;
         network.cut(Sender::Node(victim), other).await?;
+        // No client may need this link, so their progress does not show that the nodes have missed each other.
+        health::wait_until_nobody_says_good(self.fleet).await?;
         self.others_serve().await;
         scene.avoided.borrow_mut().remove(&other);
         network.heal().await

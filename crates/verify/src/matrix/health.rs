@@ -1,5 +1,6 @@
 //! Holds `CLUSTER HEALTH` to its word: `good` means that clients are served now, and that any one node may die.
 
+use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
@@ -29,8 +30,7 @@ async fn watch_node(case: &Case, node: usize) {
     let scene = &case.scene;
     while case.goes_on() {
         let asked = Instant::now();
-        let health = ask(scene.nodes[node], &["CLUSTER", "HEALTH"], HANG).await;
-        let is_good = health.is_some_and(|health| words(&health).first().is_some_and(|word| word == "good"));
+        let is_good = says_good(scene.nodes[node]).await;
         match scene.harm_since(asked).filter(|_| is_good) {
             Some(Harm::Done) => case.fail(format!("node {} says good while a node is out", node + 1)),
             Some(Harm::Undone) => {
@@ -46,6 +46,16 @@ async fn watch_node(case: &Case, node: usize) {
         }
         sleep(PAUSE).await;
     }
+}
+
+async fn says_good(node: SocketAddr) -> bool {
+    let health = ask(node, &["CLUSTER", "HEALTH"], HANG).await;
+    health.is_some_and(|health| words(&health).first().is_some_and(|word| word == "good"))
+}
+
+pub async fn wait_until_nobody_says_good(fleet: &Fleet) -> Result<(), String> {
+    let verdicts = || join_all(fleet.scene.nodes.iter().copied().map(says_good));
+    fleet.until("health stays good", async || (!verdicts().await.contains(&true)).then_some(())).await
 }
 
 /// Writes a key while a node is out. At the first `good` all replicas must have it.
