@@ -322,6 +322,9 @@ impl Watch {
 
 #[cfg(test)]
 mod tests {
+    use slotcast_topology::change::Change;
+    use slotcast_topology::{Node, Topology};
+
     use super::*;
 
     const NOW: Millis = 100_000;
@@ -339,6 +342,22 @@ mod tests {
     fn fences(master: (u64, u8), times: [Millis; 3]) -> bool {
         let refusal = refusal(master, times);
         refusal.is_of_unfenced_absence(5000) && refusal.names_another()
+    }
+
+    #[test]
+    fn either_half_of_a_cluster_may_name_a_master_but_a_minority_does_not() {
+        let id = |n| NodeId::from_bytes([n; 20]);
+        let node = |n: u8| (id(n), Node::new("h", n.into(), ([127, 0, 0, 1], u16::from(n)).into()));
+        let nodes = (1..=6).map(node).collect();
+        let meta = (1..=6).map(|n| (id(n), u64::from(n))).collect();
+        let mut topology = Topology::default();
+        topology.apply(1, &Change::Form { nodes, meta, shards: 6, copies: 3 });
+        let mut view = View::new(id(1), topology.into());
+        view.unreachable = [id(5), id(6)].into();
+        assert!(!may_have_rival(&view));
+        view.unreachable.insert(id(4));
+        assert!(!view.is_cut_off());
+        assert!(may_have_rival(&view));
     }
 
     #[test]

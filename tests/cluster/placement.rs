@@ -279,8 +279,7 @@ fn a_fourth_node_is_sent_no_keys_that_have_left_its_shards() {
 
 #[test]
 fn a_node_leaves_a_cache_of_six_and_no_key_is_evicted() {
-    let flags = ["--maxmemory-policy", "allkeys-lru", "--cluster-election-timeout", "1000"];
-    let cluster = Cluster::of(6, "leaving-cache", &flags);
+    let cluster = Cluster::of(6, "leaving-cache", &["--maxmemory-policy", "allkeys-lru"]);
     let first = cluster.ports[0];
     is_good(first);
     let keys = named("key", 0..4000);

@@ -241,3 +241,25 @@ fn an_open_sentinel_port_gives_no_way_around_the_nodes_rights() {
         assert_eq!(said(sentinel[0], "CLIENT TRACKING ON BCAST\r\nCLIENT NO-EVICT ON"), "+OK +OK");
     }
 }
+
+#[test]
+fn any_of_five_nodes_becomes_the_sentinels_master_by_a_failover() {
+    let (standalone, sentinel) = (ports(5), ports(5));
+    let own = |n: usize| {
+        let flags = format!("--standalone-port {} --sentinel-port {}", standalone[n], sentinel[n]);
+        flags.split(' ').map(str::to_owned).collect()
+    };
+    let cluster = Cluster::start_differing("failover-of-five", &[], &Vec::from_iter((0..5).map(own)));
+    cluster
+        .eventually("a master is recorded", || (0..5).any(|n| cluster.log(n).contains("the Sentinels name")));
+    // The last two have no replica of the first shard.
+    for n in [4, 3, 1] {
+        let is_named = |port: &u16| {
+            said(*port, "SENTINEL GET-MASTER-ADDR-BY-NAME mymaster").ends_with(&format!(" {}", standalone[n]))
+        };
+        let is_good = || said(cluster.ports[n], "CLUSTER HEALTH").contains(" good");
+        cluster.eventually("the node finds the cluster well", is_good);
+        assert_eq!(ask(cluster.ports[n], &["CLUSTER", "FAILOVER"]).unwrap(), "+OK");
+        cluster.eventually("all Sentinels name it", || sentinel.iter().all(is_named));
+    }
+}

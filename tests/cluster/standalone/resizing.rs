@@ -92,7 +92,7 @@ fn until_at_rest(cluster: &Cluster, nodes: usize) {
 
 /// Adds nodes up to `most` and removes them again, under a writer and the caches at the first three.
 fn grows_and_shrinks(name: &str, most: usize) {
-    let mut cluster = start(name, &["--durability", "memory", "--cluster-election-timeout", "1000"]);
+    let mut cluster = start(name, &["--durability", "memory"]);
     cluster.is_led_at_home();
     let pairs = String::from_iter((0..KEYS).map(|key| format!(" k{key} {key}")));
     Plain::at(&cluster, 0).says(&format!("MSET{pairs}"), "OK");
