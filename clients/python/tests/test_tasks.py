@@ -7,12 +7,13 @@ import warnings
 
 from slotcast_near_cache import AsyncNearCache
 
-from fixtures import Case, url
+from fixtures import PATIENCE, Case, url
 
 
 def with_cache(test):
     async def run(self):
-        async with AsyncNearCache(url(self.port), timeout=30) as cache:
+        # With the default bound, half a second's stall ends the first subscription, and readers join no load from before the next.
+        async with AsyncNearCache(url(self.port), timeout=PATIENCE, max_staleness=2 * PATIENCE) as cache:
             await test(self, cache)
 
     return functools.wraps(test)(lambda self: asyncio.run(run(self)))
