@@ -30,6 +30,7 @@ mod view_publisher;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
@@ -304,10 +305,12 @@ async fn live(identity: Arc<NodeIdentity>, founding: Founding, mut shards: Shard
         tracing::info!("this node ({}) belongs to cluster {cluster}", identity.site.me.short());
         let life = identity.life().borrow().clone();
         if life.resumed.is_some() {
+            identity.is_loading.store(true, Relaxed);
             futures::future::join(summoning::listen(&identity, &life), identity.inquire(cluster)).await;
         }
         shards.cluster = cluster;
         let why = shards.follow(&life).await;
+        identity.is_loading.store(false, Relaxed);
         identity.stopped.lock().clear();
         identity.damaged.lock().clear();
         identity.panics.lock().clear();

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use futures::stream::{self, StreamExt};
@@ -123,6 +124,7 @@ impl Shards {
                 break format!("its member of the metadata group has stopped: {failed}");
             }
             if let Some(why) = halted(&meta) {
+                self.identity.is_loading.store(false, Relaxed);
                 // Nobody knows what has become of the shards.
                 self.close_unwanted(&Topology::default()).await;
                 self.identity.stand_still(&format!("{}: {why}", meta.id())).await;
@@ -136,6 +138,7 @@ impl Shards {
             self.discard_remains(&meta).await;
             self.close_halted().await;
             self.open_wanted(&now).await;
+            self.identity.is_loading.store(false, Relaxed);
             self.date_halts(&meta);
             self.renew_stopped().await;
             tokio::select! {

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use slotcast_base::id::{GroupId, MemberId};
@@ -91,6 +92,7 @@ impl Inspector {
             voters,
             empty,
             belongs_nowhere,
+            is_loading: identity.is_loading.load(Relaxed),
             electorates: self.electorates(&topology),
         }
     }

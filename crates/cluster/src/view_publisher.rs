@@ -144,7 +144,7 @@ impl ViewPublisher {
                 let connection = self.bus.connections(id);
                 if asked.insert((id, connection)) {
                     questions.push(async move {
-                        self.meet(peer, connection).await;
+                        self.meet(id, peer, connection).await;
                         sleep(ASK_AGAIN).await;
                         (id, connection)
                     });
@@ -181,15 +181,17 @@ impl ViewPublisher {
             .collect()
     }
 
-    async fn meet(&self, peer: Peer, connection: u64) {
+    async fn meet(&self, id: NodeId, peer: Peer, connection: u64) {
+        // A stop that is announced from now on is newer than the answer may be.
+        let was_stopping = self.bus.is_stopping(id);
         let Ok(hello) = hello(&self.bus, peer).await else { return };
         // An answer on an earlier connection may have been overtaken.
-        if self.bus.connections(hello.id) != connection {
+        if self.bus.connections(id) != connection {
             return;
         }
-        self.facts.lock().lives.insert(hello.id, (hello.node.incarnation, connection));
-        if !hello.is_stopping {
-            self.bus.forget_stopping(hello.id);
+        self.facts.lock().lives.insert(id, (hello.node.incarnation, connection));
+        if was_stopping && !hello.is_stopping {
+            self.bus.forget_stopping(id);
         }
         self.news.notify_one();
     }

@@ -49,6 +49,25 @@ fn the_last_of_three_nodes_goes_on_and_empty_ones_join_it() {
 }
 
 #[test]
+fn a_node_that_has_just_restarted_recovers_only_when_its_replicas_are_open() {
+    let mut cluster = filled(3, "recover-loading");
+    let port = cluster.ports[0];
+    // A leader of a shard that was rearranged first waits for the other nodes.
+    for copies in [2, COPIES] {
+        assert_eq!(said(port, &format!("CLUSTER ARRANGE COPIES {copies}")), "+OK");
+        cluster.is_arranged_everywhere();
+    }
+    settles(&cluster);
+    cluster.is_led_at_home();
+    cluster.kill(0);
+    lose(&mut cluster, 1);
+    lose(&mut cluster, 2);
+    cluster.run(0);
+    until(|| said(port, "CLUSTER RECOVER FORCE"), |reply| !reply.is_empty() && !reply.starts_with('-'));
+    cluster.has(0..KEYS);
+}
+
+#[test]
 fn only_the_shards_that_have_lost_their_majority_go_on_from_one_copy() {
     let mut cluster = filled(5, "recover-some");
     let port = cluster.ports[0];

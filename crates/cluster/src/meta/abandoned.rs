@@ -86,8 +86,9 @@ impl NodeIdentity {
         let Ok(mut remains) = self.groups.remains(self.site.snapshots.as_ref()).await else { return true };
         remains.retain(|(group, _)| *group != GroupId::META);
         let deadline = Instant::now() + PATIENCE;
+        let mut lacking = BTreeSet::new();
         while !remains.is_empty() {
-            let lacking = self.ask_for_losses(topology, cluster).await.lacking.unwrap_or_default();
+            lacking = self.ask_for_losses(topology, cluster).await.lacking.unwrap_or(lacking);
             if remains.iter().any(|(shard, member)| self.is_abandoned(topology, *shard, *member)) {
                 return true;
             }

@@ -14,6 +14,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -252,6 +253,9 @@ impl NodeIdentity {
             );
         }
         self.check_leaderless(GONE)?;
+        if self.is_loading.load(Relaxed) {
+            return Err("it is still loading its replicas: try again in a moment".into());
+        }
         let mut promised = self.promised.lock();
         if let Some((other, at)) = *promised
             && other != node

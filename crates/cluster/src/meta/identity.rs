@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -96,6 +97,8 @@ pub struct NodeIdentity {
     summoned: Mutex<BTreeSet<SocketAddr>>,
     /// The last node of another cluster than this one's that has missed somebody here, and when.
     caller: Mutex<Option<(ClusterId, SocketAddr, Instant)>>,
+    /// The node has resumed a life, and has yet to open the replicas that it had. They must not be taken for lost.
+    pub(crate) is_loading: AtomicBool,
     /// The copies here that cannot go on, and why.
     pub(crate) stopped: Mutex<BTreeMap<GroupId, String>>,
     /// Those of them whose files are damaged.
@@ -175,6 +178,7 @@ impl NodeIdentity {
             caller,
             stopped,
             panics,
+            is_loading: AtomicBool::new(false),
             damaged: Mutex::default(),
             memo: Mutex::default(),
             differences: Mutex::default(),

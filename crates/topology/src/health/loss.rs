@@ -132,10 +132,8 @@ impl Case<'_> {
                 self.caveat()
             ));
         }
-        // Its log may name other voters than the topology does.
-        if topology.version >= version::ABANDONED_SHARDS
-            && holders(shard).any(|node| self.is_loading(node, id))
-        {
+        // The log of a replica that is not open yet may name other voters than the topology does.
+        if holders(shard).any(|node| self.is_loading(node)) {
             return None;
         }
         let remedy = if self.has_lost_metadata() || holders(shard).any(|node| self.has_some_of(node, id)) {
@@ -153,11 +151,8 @@ impl Case<'_> {
         Some(format!("{condition}, {remedy}.{}", self.caveat()))
     }
 
-    fn is_loading(&self, id: NodeId, shard: GroupId) -> bool {
-        let is_open = |standing: &Standing| {
-            standing.electorates.contains_key(&shard) || standing.positions.contains_key(&shard)
-        };
-        !self.has_lost(id, shard) && self.standing_of(id).is_some_and(|standing| !is_open(standing))
+    fn is_loading(&self, id: NodeId) -> bool {
+        self.standing_of(id).is_some_and(|standing| standing.is_loading)
     }
 
     fn has_some_of(&self, id: NodeId, shard: GroupId) -> bool {
@@ -270,11 +265,12 @@ mod tests {
             let said = voters.iter().map(|voters| (LOST, Electorate { last: (1, 7), voters: sets(voters) }));
             nodes.insert(id(2), says(&[2], &[3], Standing { electorates: said.collect(), ..governed() }));
             let is_advised = advice(&view, &nodes).iter().any(|sentence| sentence.contains(RECOVER));
-            let is_loading = voters.is_none();
-            assert_eq!(is_advised, is_stranded && !is_loading, "{voters:?}");
+            assert_eq!(is_advised, is_stranded, "{voters:?}");
             let stranded = view.topology.stranded(&answers, &nodes);
             assert_eq!(stranded.get(&LOST), is_stranded.then_some(&Some((id(2), copy))), "{voters:?}");
         }
+        nodes.insert(id(2), says(&[2], &[3], Standing { is_loading: true, ..governed() }));
+        assert_eq!(advice(&view, &nodes), [""; 0]);
     }
 
     #[test]

@@ -93,6 +93,9 @@ pub struct Standing {
     /// Since version 8: it has no files of any cluster, and waits to be let in.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub belongs_nowhere: bool,
+    /// Since version 8: it has restarted, and has yet to open its replicas.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_loading: bool,
     /// Since version 8: who votes, by the logs of its replicas.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub electorates: BTreeMap<GroupId, Electorate>,
