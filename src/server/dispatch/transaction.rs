@@ -6,6 +6,7 @@
 use std::time::{Duration, Instant};
 
 use slotcast_command::error::CommandError;
+use slotcast_command::execute::answer_nowhere;
 use slotcast_command::needs::needs;
 use slotcast_command::script::run::Memory;
 use slotcast_command::spec::Flags;
@@ -128,7 +129,13 @@ impl Dispatch<'_> {
         let Self { turn, client, router, admission, recorder, .. } = self;
         let routed = router.shard_of_all(turn, client.session, queued, data);
         let (Some(shard), slot) = routed.map_err(|refusal| client.refuse(refusal))? else {
-            self.put_together(queued, messages, &[], Some(&[]), &Times::default());
+            let mut replies = Vec::new();
+            let mut ends = Vec::new();
+            for (command, args) in data {
+                answer_nowhere(command, *args, &mut Reply::new(&mut replies, client.session.proto));
+                ends.push(replies.len());
+            }
+            self.put_together(queued, messages, &replies, Some(&ends), &Times::default());
             return Err(Step::Done);
         };
         let selections = selected_databases(turn, client.session, queued);

@@ -50,6 +50,11 @@ fn a_node_that_leads_nothing_is_a_replica_and_an_empty_one_a_master() {
     replica.says("GET key:0; DBSIZE", "-MOVED; 0");
     replica.says("READONLY; GET key:0; DBSIZE; SET key:0 x", "OK; value 0; 6; -MOVED");
 
+    let mut empty = at(&cluster, 3);
+    empty.says("MULTI; DBSIZE; PING; FLUSHALL; EXEC", "OK; QUEUED; QUEUED; QUEUED; [0 PONG OK]");
+    empty.says("EVAL return 0; MULTI; EVAL return 0; EXEC", "-MOVED; OK; QUEUED; -MOVED");
+    assert_eq!(listed(&cluster, &[1]), 5);
+
     let address = format!("127.0.0.1:{}", cluster.ports[1]);
     let run = |program: &str, words: &[&str]| {
         let output = std::process::Command::new(program).args(words).arg(&address).output().unwrap();

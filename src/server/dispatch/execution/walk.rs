@@ -13,7 +13,6 @@ use slotcast_keyspace::territory::Territory;
 use slotcast_shard::Shard;
 use slotcast_shard::unit::Resolved;
 use slotcast_topology::view::View;
-use slotcast_wire::redirect::{ClusterDown, Redirect};
 use slotcast_wire::reply::Reply;
 
 use crate::server::dispatch::admission::locks::LockProbe;
@@ -52,10 +51,10 @@ impl Territory for Shown<'_> {
 }
 
 /// Executes a command over all shards that this node leads, each under its lease, or over all that it follows, if each is fresh enough.
-pub fn walk_shards(
-    turn: &Turn<'_>,
+pub fn walk_shards<'a>(
+    turn: &Turn<'a>,
     client: &mut Requester<'_>,
-    router: &mut Router<'_>,
+    router: &mut Router<'a>,
     locks: &LockProbe,
     executor: &mut Executor,
     request: Resolved<'_>,
@@ -78,7 +77,14 @@ pub fn walk_shards(
         Ok(followed) => followed,
         Err(refusal) => return client.refuse(refusal),
     };
-    let Some(any) = turn.any_led() else { return answer_without_shards(view, client, request) };
+    let Some(any) = turn.any_led() else {
+        if let Err(refusal) = router.send_scripts_on(turn, client.session, &[request]) {
+            return client.refuse(refusal);
+        }
+        // A node without replicas answers as an empty master. Tools expect that of a node that belongs to no cluster yet.
+        answer_nowhere(command, request.1, &mut client.reply());
+        return Step::Done;
+    };
     let is_shown = |id| {
         if replica {
             view.keeps_copy(id) && !view.serves(id)
@@ -117,16 +123,5 @@ pub fn walk_shards(
         client.out.truncate(mark);
         return Step::Retry(Obstacle::Lease(shard.clone()));
     }
-    Step::Done
-}
-
-/// A node without replicas answers as an empty master. Tools expect that of a node that belongs to no cluster yet.
-fn answer_without_shards(view: &View, client: &mut Requester<'_>, request: Resolved<'_>) -> Step {
-    let (command, args) = request;
-    if command.runs_scripts() && !view.topology.shards.is_empty() {
-        // The script could neither tell the time nor publish.
-        return client.refuse(Redirect::ClusterDown(ClusterDown::Cluster).into());
-    }
-    answer_nowhere(command, args, &mut client.reply());
     Step::Done
 }

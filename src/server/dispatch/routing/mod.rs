@@ -170,7 +170,8 @@ impl<'a> Router<'a> {
         }
     }
 
-    /// The one shard of a transaction's keys, and in a cluster their slot. There is no shard if it has no keys and no data commands.
+    /// The one shard of a transaction's keys, and in a cluster their slot. There is no shard if it has no keys, and either no data
+    /// commands or a node without replicas.
     pub fn shard_of_all(
         &mut self,
         turn: &Turn<'a>,
@@ -194,7 +195,24 @@ impl<'a> Router<'a> {
             // A command without keys walks the shard of the others, or any.
             shard = shard.or(target).or_else(|| turn.any_led());
         }
+        if shard.is_none() {
+            self.send_scripts_on(turn, session, data)?;
+        }
         Ok((shard, slot))
+    }
+
+    /// At a node without replicas a script could neither tell the time nor publish. It goes to the first slot's leader.
+    pub fn send_scripts_on(
+        &mut self,
+        turn: &Turn<'a>,
+        session: &Session,
+        requests: &[Resolved<'_>],
+    ) -> Result<(), Refusal> {
+        let has_shards = turn.view.as_ref().is_some_and(|view| !view.topology.shards.is_empty());
+        if has_shards && requests.iter().any(|(command, _)| command.runs_scripts()) {
+            self.shard_for_write(turn, session, 0)?;
+        }
+        Ok(())
     }
 
     /// The replica or stand-in that takes a shard's requests at the standalone port.
