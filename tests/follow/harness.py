@@ -163,10 +163,10 @@ class Slotcast(Server):
 
 
 class SlotcastCluster(Cluster):
-    """Three nodes, each with one of `standalone_ports` too."""
+    """Nodes that each have one of `standalone_ports` too."""
 
-    def __init__(self, *flags: object, shards: int = 3, password: str | None = None) -> None:
-        ports = [new_port() for _ in range(3)]
+    def __init__(self, *flags: object, shards: int = 3, password: str | None = None, nodes: int = 3) -> None:
+        ports = [new_port() for _ in range(nodes)]
         own = [*seed_flags(ports), "--cluster-shards", shards, *flags]
         self.nodes = [Server("slotcast", own, port, password, further=["standalone"]) for port in ports]
         self.standalone_ports = [node.ports["standalone"] for node in self.nodes]

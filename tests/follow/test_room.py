@@ -50,6 +50,13 @@ def test_a_refusal_names_the_size() -> None:
         moves_without_waiting(source, target)
 
 
+def test_six_nodes_have_room_for_twice_the_keys_at_either_port() -> None:
+    source = add_pages(Redis(), 1900)
+    target = SlotcastCluster(*limits(2, "noeviction"), shards=6, nodes=6)
+    for url in (target.url, f"redis://127.0.0.1:{target.standalone_ports[0]}"):
+        follow(source, url, "--check").ends(0, "which has room for")
+
+
 def test_a_warning_names_the_size() -> None:
     source = add_pages(Redis(), 3050)
     target = Slotcast(*limits(4, "noeviction"))

@@ -169,6 +169,13 @@ impl View {
         self.topology.shards.get(&shard).is_some_and(|shard| shard.copies.contains_key(&self.me))
     }
 
+    /// How many slots the shards have of which this node [is to have a replica](Self::keeps_copy).
+    pub fn kept_slots(&self) -> usize {
+        let ranges = self.topology.slots.ranges();
+        let kept = ranges.iter().filter(|range| self.keeps_copy(range.shard));
+        kept.map(|range| usize::from(range.last - range.first) + 1).sum()
+    }
+
     /// Whether this node has the copy of the shard that it should have. One that was started again has not, until it has read
     /// what it had on disk: then it only knows who led once, and the cluster could not do without another node.
     pub fn has_copy(&self, shard: GroupId) -> bool {

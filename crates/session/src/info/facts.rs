@@ -13,6 +13,7 @@ use slotcast_keyspace::journal::queue::Sizes;
 use slotcast_keyspace::memory::discard::{Discarded, discarded};
 use slotcast_topology::PortKind;
 use slotcast_topology::health::import::Progress;
+use slotcast_wire::slot::SLOTS;
 
 use crate::cluster::naming::Naming;
 use crate::context::Context;
@@ -82,6 +83,8 @@ pub struct Facts {
     pub import: Option<Progress>,
     pub is_import_full: bool,
     pub has_no_replica: bool,
+    /// The slots of the shards with a replica here.
+    pub replica_slots: usize,
     pub connections: u64,
     pub rejected_connections: u64,
     pub commands: u64,
@@ -135,6 +138,7 @@ impl Facts {
             is_import_full: context.import_watch.is_full(context.clock.now()),
             import: Progress::of_all(context.imports().into_values()),
             has_no_replica: context.keyspaces.load().is_empty(),
+            replica_slots: context.view().map_or(SLOTS, |view| view.kept_slots()),
             saves: context.saves.status().on_machine(&context.clock),
             rewrites: context.rewrites.status().on_machine(&context.clock),
             journal: context.journal().map(|journal| journal.sizes()),

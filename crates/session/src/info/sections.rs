@@ -109,6 +109,7 @@ fn memory(facts: &Facts) -> Vec<(String, String)> {
         "maxmemory_policy": facts.policy,
         "maxmemory_import": facts.import_limit,
         "maxmemory_machine": facts.machine_limit,
+        "replica_slots": facts.replica_slots,
         "allocator_allocated": allocated,
         "allocator_active": active,
         "allocator_resident": held,

@@ -27,7 +27,7 @@ pub fn run(target: Target, folder: &Path, with_users: bool, dialect: Dialect) ->
     let mut nodes = Nodes::ask(target)?;
     let users = if with_users { users::fetch(&nodes)? } else { Vec::new() };
     let mut draft = Draft::begin(folder)?;
-    if nodes.masters().iter().any(|master| is_importing(&nodes, master)) {
+    if nodes.masters().iter().chain(&nodes.members()).any(|node| is_importing(&nodes, node)) {
         warn!("an import is under way: this backup has only what has come from its source so far");
     }
     let scanned = fetch_keys(&mut nodes, &mut draft)?;
@@ -131,10 +131,8 @@ fn attempt(nodes: &Nodes, draft: &mut Draft) -> Result<Answer, Failure> {
     Ok(answers?.into_iter().find(|answer| matches!(answer, Answer::Refusal(_))).unwrap_or(Answer::File))
 }
 
-fn is_importing(nodes: &Nodes, master: &Address) -> bool {
-    nodes
-        .command_at(master, &["INFO", "import"])
-        .is_ok_and(|report| field(&report, "import_idle_ms").is_some())
+fn is_importing(nodes: &Nodes, node: &Address) -> bool {
+    nodes.command_at(node, &["INFO", "import"]).is_ok_and(|report| field(&report, "import_idle_ms").is_some())
 }
 
 /// Roughly the bytes of a master's file, for the progress bar.

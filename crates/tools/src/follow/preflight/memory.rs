@@ -1,6 +1,8 @@
 //! Whether the source's keys fit into the target's memory, during the import and after it.
 
 use indicatif::HumanBytes;
+use redis_protocol::resp2::types::OwnedFrame;
+use slotcast_wire::slot::SLOTS;
 
 use crate::client::nodes::Nodes;
 use crate::client::reply::{field, number, setting};
@@ -17,15 +19,12 @@ const ADVISED_PERCENT: u64 = 85;
 
 /// Checks a slotcast with so many shards, before a new import.
 pub fn check(masters: &[Server], target: &Target, shards: usize, needed: &Estimate, findings: &mut Findings) {
-    let asked =
-        Nodes::ask(target.clone()).ok().and_then(|nodes| Some((Limits::of(&reports(&nodes))?, nodes)));
-    let Some((limits, nodes)) = asked else {
+    let nodes = Nodes::ask(target.clone()).ok();
+    let reports = nodes.as_ref().map(reports).unwrap_or_default();
+    let (Some(nodes), Some(limits)) = (nodes, Limits::of(&reports)) else {
         return findings.warn("the target does not tell its memory", "give its user +info");
     };
-    let count =
-        nodes.command(&["CLUSTER", "INFO"]).ok().and_then(|info| number(&info, "cluster_known_nodes"));
-    let replicas = nodes.command(&["CONFIG", "GET", "cluster-copies"]).ok().and_then(|reply| setting(&reply));
-    let share = fullest_share(count.unwrap_or(1), replicas.unwrap_or(1), shards as u64);
+    let share = told_share(&reports).unwrap_or_else(|| presumed_share(&nodes, shards));
     let bytes = needed.bytes as f64 * share;
     let source_evicts = masters.iter().map(evicts_now).min().unwrap_or(Evicts::Nothing);
     judge(bytes as u64, (bytes * needed.persistent_share) as u64, source_evicts, &limits, findings);
@@ -35,6 +34,19 @@ pub fn check(masters: &[Server], target: &Target, shards: usize, needed: &Estima
             .push(format!("{doubt}; the source's own sizes stand in, and compressed values take more here"));
     }
     check_policy(masters, &limits, findings);
+}
+
+/// The share of all slots on the node that holds the most. `None`: a node of an earlier release does not tell.
+fn told_share(reports: &[OwnedFrame]) -> Option<f64> {
+    let slots: Option<Vec<u64>> = reports.iter().map(|report| number(report, "replica_slots")).collect();
+    Some(slots?.into_iter().max()? as f64 / SLOTS as f64)
+}
+
+fn presumed_share(nodes: &Nodes, shards: usize) -> f64 {
+    let count =
+        nodes.command(&["CLUSTER", "INFO"]).ok().and_then(|info| number(&info, "cluster_known_nodes"));
+    let replicas = nodes.command(&["CONFIG", "GET", "cluster-copies"]).ok().and_then(|reply| setting(&reply));
+    fullest_share(count.unwrap_or(1), replicas.unwrap_or(1), shards as u64)
 }
 
 /// The share of all keys on the node with the most replicas, if the shards are of one size.
