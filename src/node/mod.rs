@@ -235,7 +235,7 @@ fn attach(server: &Arc<Server>, hosted: &Hosted, task: &ClusterTask) {
     spawn(Class::Control, absence::watch(server.clone(), bus.clone()).map(drop));
     spawn_boxed(sentinel_master::keep(server.clone(), bus.clone(), cluster.inspector()));
     spawn(Class::Client, mirroring::keep(server.clone(), bus.clone()));
-    spawn_boxed(unknown_shards::watch(server.clone(), bus.clone()));
+    spawn_boxed(unknown_shards::watch(server.clone(), cluster.clone()));
     spawn_boxed(serving_watch::watch(server.context.clone(), cluster.clone()));
     spawn(Class::Control, forwarding::send(server.clone(), hosted.clone(), bus.clone()));
     spawn_boxed(hot_keys::share(server.clone(), bus.clone()));

@@ -1,7 +1,7 @@
 //! Flushes the standalone port's broadcast clients while the cluster has a shard that this node does not know.
 //!
 //! Such a client is promised the changes of all shards, and a node whose topology is behind has no source for a new one. The leader of the
-//! shard that gives it slots knows it. So a node with such clients asks the leaders.
+//! shard that gives it slots knows it. So a node with such clients asks the leaders, unless its member of the metadata group is up to date.
 //!
 //! ```text
 //! request = epoch
@@ -11,6 +11,7 @@
 use std::collections::BTreeSet;
 use std::future::ready;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt;
@@ -18,6 +19,7 @@ use futures::stream::{FuturesUnordered, StreamExt};
 use slotcast_base::codec::{put_short, read_short};
 use slotcast_base::id::{GroupId, NodeId};
 use slotcast_base::version;
+use slotcast_cluster::Cluster;
 use slotcast_net::bus::Bus;
 use slotcast_net::bus::call::{Lane, Peer};
 use tokio::time::{Instant, sleep_until};
@@ -28,8 +30,9 @@ use crate::server::push::staleness::bound;
 /// The bus's service number.
 const SHARDS_SERVICE: u8 = 57;
 
-/// Answers other nodes, and asks them twice within the bound on staleness for as long as a client needs it.
-pub async fn watch(server: Arc<Server>, bus: Bus) {
+/// Answers other nodes, and confirms this one's shards twice within the bound on staleness for as long as a client needs it.
+pub async fn watch(server: Arc<Server>, cluster: Arc<Cluster>) {
+    let bus = cluster.bus();
     let context = Arc::downgrade(&server.context);
     let service = move |_: NodeId, request: Bytes| {
         let view = context.upgrade().and_then(|context| context.view());
@@ -39,12 +42,21 @@ pub async fn watch(server: Arc<Server>, bus: Bus) {
     bus.serve(SHARDS_SERVICE, Arc::new(service));
     loop {
         server.invalidation.until_broadcasting().await;
-        let next = Instant::now() + bound(&server.context.config.live()) / 2;
-        if lacks_shard(&server, &bus, next).await {
+        let interval = bound(&server.context.config.live()) / 2;
+        let metadata = cluster.groups().into_iter().find(|group| group.id() == GroupId::META);
+        let now = Instant::now();
+        let trusted = trusted_until(metadata.and_then(|group| group.as_of()), interval, now);
+        let next = trusted.unwrap_or(now + interval);
+        if trusted.is_none() && lacks_shard(&server, bus, next).await {
             server.invalidation.flush_broadcasts();
         }
         sleep_until(next).await;
     }
+}
+
+/// Until when no leader has to be asked, if the topology here was the metadata leader's `as_of` then.
+fn trusted_until(as_of: Option<Instant>, interval: Duration, now: Instant) -> Option<Instant> {
+    as_of.map(|as_of| as_of + interval).filter(|until| *until > now)
 }
 
 /// Whether a leader names such a shard in time. One that does not answer leaves its own shard's source out of date.
@@ -92,6 +104,15 @@ fn names_unknown(mut answer: &[u8], is_known: impl Fn(GroupId) -> bool) -> bool 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_leaders_are_asked_as_soon_as_the_topology_s_confirmation_is_an_interval_old() {
+        let begun = Instant::now();
+        let at = |millis| begun + Duration::from_millis(millis);
+        let until = |as_of, now| trusted_until(as_of, Duration::from_millis(500), at(now));
+        assert_eq!(until(Some(at(100)), 300), Some(at(600)));
+        assert_eq!([until(Some(at(100)), 600), until(None, 0)], [None, None]);
+    }
 
     #[test]
     fn only_a_newer_topology_s_shard_is_missed() {
