@@ -35,26 +35,28 @@ pub(super) struct HeldPushes {
 }
 
 impl Connection {
-    /// Whether its invalidations can be late: they come to the connection itself, and from other nodes.
+    /// Whether its invalidations can be late: they come to the connection, as its own or by another's `REDIRECT`, and from other nodes.
     #[inline]
     pub(super) fn has_bounded_cache(&self) -> bool {
         let tracking = &self.session.tracking;
-        tracking.on && tracking.redirect == 0 && self.server.context.cluster.is_some()
+        (tracking.on && tracking.redirect == 0 || self.outbox.is_target())
+            && self.server.context.cluster.is_some()
     }
 
     /// The watch for the wait that a turn ends with. `None`: a push would land inside a reply or a file.
     pub(super) fn watch_pushes(&self, end: &TurnEnd) -> Option<Box<HeldPushes>> {
-        let is_between_replies = match end {
-            TurnEnd::Wait(Pending { awaited: Awaited::Task(Task::Backup(_)), .. }) => false,
-            // Nothing of the output has been sent.
-            TurnEnd::Amend => true,
-            _ => self.output.is_empty(),
+        let form = match end {
+            TurnEnd::Wait(Pending { awaited: Awaited::Task(Task::Backup(_)), .. }) => return None,
+            // Nothing of the output has been sent, so the client has not seen what the turn did to its protocol.
+            TurnEnd::Amend(form_before) => *form_before,
+            _ if self.output.is_empty() => self.session.push_form(),
+            _ => return None,
         };
         Some(Box::new(HeldPushes {
-            socket: self.socket.second_handle().filter(|_| is_between_replies)?,
+            socket: self.socket.second_handle()?,
             server: self.server.clone(),
             outbox: self.outbox.clone(),
-            form: self.session.push_form(),
+            form,
             unsent: Vec::new(),
         }))
     }

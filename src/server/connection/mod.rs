@@ -38,6 +38,7 @@ use slotcast_keyspace::parking::QueueHead;
 use slotcast_session::Session;
 use slotcast_session::shared::holdings::Holdings;
 use slotcast_topology::view::View;
+use slotcast_tracking::backlog::Form;
 use slotcast_wire::args::OwnedArgs;
 use slotcast_wire::reply::Reply;
 use slotcast_wire::request::RequestParser;
@@ -149,8 +150,8 @@ pub(crate) struct Connection {
 /// What a turn ends with.
 enum TurnEnd {
     Wait(Pending),
-    /// Its replies are kept until other nodes have had their say in them.
-    Amend,
+    /// Its replies are kept until other nodes have had their say in them. Until then its client expects pushes in this form.
+    Amend(Form),
     /// Its requests [may be too old](closed).
     Held,
     Close,
@@ -272,7 +273,7 @@ impl Connection {
                 if shows_writes { self.note_any_write() } else { self.note_replies() }
             }
             TurnEnd::Held => Box::pin(self.wait_out_hold()).await,
-            TurnEnd::Amend | TurnEnd::Close => {}
+            TurnEnd::Amend(_) | TurnEnd::Close => {}
         }
         if self.outbox.amendments.count() > 0 {
             Box::pin(self.amend()).await;
@@ -399,6 +400,7 @@ impl Connection {
                     return if self.refused { Poll::Ready(Ok(TurnEnd::Close)) } else { Poll::Pending };
                 }
                 self.session.journaled.is_writing = false;
+                let form = self.session.push_form();
                 let halt = match std::mem::take(&mut self.runnable) {
                     true => self.serve_kept(scratch),
                     false if self.renaming.as_ref().is_some_and(|renaming| renaming.is_due) => {
@@ -409,7 +411,7 @@ impl Connection {
                 if matches!(halt, Halt::Starved) {
                     ready!(self.poll_batch_replies(task, &mut scratch.output));
                 }
-                if let Some(turn) = self.end_turn(task, halt, scratch)? {
+                if let Some(turn) = self.end_turn(task, halt, form, scratch)? {
                     return Poll::Ready(Ok(turn));
                 }
             }
@@ -422,6 +424,7 @@ impl Connection {
         &mut self,
         task: &mut TaskContext<'_>,
         halt: Halt,
+        form_before: Form,
         scratch: &mut Scratch,
     ) -> io::Result<Option<TurnEnd>> {
         let has_begun = matches!(&halt, Halt::Wait(pending) if pending.awaited.conduct().has_begun);
@@ -463,7 +466,7 @@ impl Connection {
             }
             Halt::Wait(pending) => return Ok(Some(TurnEnd::Wait(pending))),
         }
-        Ok(is_amended.then_some(TurnEnd::Amend))
+        Ok(is_amended.then_some(TurnEnd::Amend(form_before)))
     }
 
     /// Whether anything has arrived behind the first unanswered request.

@@ -218,7 +218,7 @@ impl Invalidation {
         let told = match tracking.redirect {
             0 => (proto == Proto::Resp3).then(|| outbox.clone()),
             // Looked for under the lock: one that is found here and closes will find this one.
-            target => find(target),
+            target => find(target).inspect(|target| target.note_target()),
         };
         let (source, tracking) = (outbox.clone(), tracking.clone());
         let is_broken = told.is_none() && tracking.redirect != 0;

@@ -29,6 +29,7 @@ pub struct Outbox {
     client: Arc<Client>,
     queues: Mutex<Queues>,
     waiting: AtomicBool,
+    is_target: AtomicBool,
     /// Here, since the threads that publish for its scripts add to them.
     pub amendments: Amendments,
     /// Of its last batch that had numbered messages.
@@ -85,6 +86,7 @@ impl Outbox {
             client,
             queues: Mutex::new(queues),
             waiting: AtomicBool::new(false),
+            is_target: AtomicBool::new(false),
             amendments: Amendments::default(),
             series: Mutex::default(),
         }
@@ -106,6 +108,17 @@ impl Outbox {
     /// Whose it is.
     pub fn client(&self) -> &Arc<Client> {
         &self.client
+    }
+
+    /// A connection of any node redirects its invalidations here.
+    pub fn note_target(&self) {
+        self.is_target.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether one ever has.
+    #[inline]
+    pub fn is_target(&self) -> bool {
+        self.is_target.load(Ordering::Relaxed)
     }
 
     /// Queues the invalidation of a key that was read.

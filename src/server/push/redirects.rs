@@ -225,6 +225,7 @@ fn take(
         run == context.run_id.as_bytes()
     };
     let (outbox, mut decoder) = (publisher.outbox(id).filter(|_| is_meant)?, FrameDecoder::default());
+    outbox.note_target();
     if callers.lock().insert((from, id), true).is_none() {
         spawn_boxed(watch_caller(callers.clone(), (from, id), Arc::downgrade(&outbox)));
     }

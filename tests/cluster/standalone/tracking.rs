@@ -1,10 +1,11 @@
 //! CLIENT TRACKING at nodes that lack replicas: a client is told what it would be told at a node that has them all.
 
+use slotcast_testkit::poll;
 use slotcast_wire::frame::Frame;
 
 use super::{Plain, leader, planned, start};
 use crate::import_cases::shown;
-use crate::nodes::{Cluster, NODES};
+use crate::nodes::{Cluster, LIMIT, NODES, reported_figure};
 
 /// A busy machine must not make a node flush its clients' caches.
 const PATIENT: [&str; 4] = ["--replica-max-staleness", "60000", "--durability", "memory"];
@@ -40,6 +41,11 @@ impl Tracker {
         let count = self.client.send(requests);
         let replies = std::iter::repeat_with(|| self.take()).flatten();
         replies.take(count).last().unwrap()
+    }
+
+    /// Takes so many replies.
+    fn skip(&mut self, replies: usize) {
+        std::iter::repeat_with(|| self.take()).flatten().take(replies).for_each(drop);
     }
 
     /// What it was told of all that is acknowledged. The keys a, b and c are in three shards.
@@ -184,35 +190,77 @@ fn a_copy_passes_whatever_holds_the_invalidations_back() {
 }
 
 #[test]
+fn a_copy_passes_the_wait_of_a_connection_that_invalidations_are_redirected_to() {
+    let cluster = start("tracking-target", &["--durability", "memory", "--enable-debug-command", "yes"]);
+    let mut connections = [0, 1].map(|node| {
+        let mut target = Tracker { client: Plain::at(&cluster, 0), told: Vec::new() };
+        let id = target.ask("HELLO 3; CLIENT ID");
+        let source = Tracker::at(&cluster, node, &format!("BCAST REDIRECT {id}"));
+        target.client.send("PING; DEBUG SLEEP 600");
+        while target.take().is_none() {}
+        (target, source)
+    });
+    Plain::at(&cluster, 0).says("SET a 1", "OK");
+    for (target, _) in &mut connections {
+        assert_eq!(target.take(), None);
+    }
+}
+
+#[test]
+fn no_push_passes_the_reply_that_changes_the_protocol() {
+    let flags = ["--cluster-shards", "1", "--durability", "memory", "--replica-max-staleness", "400"];
+    let cluster = start("tracking-hello", &flags);
+    cluster.is_led_at_home();
+    let node = leader(&cluster, "a");
+    let mut writer = Plain::at(&cluster, node);
+    let mut tracker = Tracker { client: Plain::at(&cluster, node), told: Vec::new() };
+    // The PUBLISH waits for this node, for over twice the time after which a copy is due.
+    cluster.freeze_unfenced((node + 1) % NODES);
+    tracker.client.send("HELLO 3; CLIENT TRACKING ON BCAST; PUBLISH news 1");
+    cluster
+        .eventually("it tracks", || reported_figure(cluster.ports[node], "clients", "tracking_clients") == 1);
+    writer.says("SET a 1", "OK");
+    assert!(tracker.take().is_some_and(|reply| reply.contains("proto")), "{:?}", tracker.told);
+    while tracker.take().is_some() {}
+}
+
+#[test]
 fn a_blocking_read_behind_unsent_replies_is_invalidated_behind_its_reply() {
     let cluster = start("tracking-unsent", &[&PATIENT[..], &["--cluster-shards", "1"]].concat());
     cluster.is_led_at_home();
     let node = leader(&cluster, "s");
     let mut writer = Plain::at(&cluster, node);
-    // Each reply is below what ends a turn, so the read is dispatched with it. Some read meets a full socket.
+    // The reply is below what ends a turn, so the read is dispatched with it.
     writer.ask(&format!("SET large {}; XADD s * f v", "x".repeat(200_000)));
     let mut tracker = Tracker::at(&cluster, node, "");
-    let reads = 80;
-    tracker.client.send(&vec!["GET large; XREAD COUNT 1 BLOCK 0 STREAMS s 0"; reads].join(";"));
-    let mut sent = 0;
-    let is_stalled = || {
-        std::thread::sleep(std::time::Duration::from_millis(200));
-        let stats = writer.ask("INFO stats");
-        let now = slotcast_testkit::client::figure(&stats, "total_net_output_bytes");
-        now - std::mem::replace(&mut sent, now) < 100_000 && now > 400_000
+    let list = format!("CLIENT LIST ID {}", tracker.ask("CLIENT ID"));
+    let has_unsent = |writer: &mut Plain| !writer.ask(&list).contains(" obl=0 ");
+    let answered = |writer: &mut Plain, command: &str, calls: usize| {
+        writer.ask("INFO commandstats").contains(&format!("cmdstat_{command}:calls={calls},"))
     };
-    assert!(std::iter::repeat_with(is_stalled).take(100).any(|is_stalled| is_stalled));
-    writer.ask("XADD s * f v");
-    // An invalidation (i) between a GET (g) and a read (r) has passed that read's reply, and has to come again.
-    let mut frames = Vec::new();
-    while frames.iter().filter(|frame| **frame == 'r').count() < reads {
-        frames.push(tracker.take().map_or('i', |reply| if reply.starts_with('x') { 'g' } else { 'r' }));
+    // One pair at a time, until the socket refuses a GET's reply and the stream changes while the read behind it is unanswered.
+    let mut unread = 0;
+    for pairs in 1.. {
+        assert!(pairs < 1000, "the socket never fills");
+        unread += tracker.client.send("GET large; XREAD COUNT 1 BLOCK 0 STREAMS s 0");
+        poll::until(LIMIT, "the pair is answered or stalls", || {
+            answered(&mut writer, "xread", pairs) || has_unsent(&mut writer)
+        });
+        if !has_unsent(&mut writer) {
+            continue;
+        }
+        let has_begun = answered(&mut writer, "get", pairs);
+        writer.ask("XADD s * f v");
+        if has_begun && has_unsent(&mut writer) && !answered(&mut writer, "xread", pairs) {
+            break;
+        }
+        tracker.skip(std::mem::take(&mut unread));
     }
-    let frames = String::from_iter(frames);
-    assert!(!frames.contains("gir") || frames.contains("giri"), "{frames}");
-    // Reads that share a run hold the invalidation back to their end.
-    tracker.ask("PING; PING");
-    assert!(tracker.told.iter().any(|told| told == "s" || told == "*"), "{frames}");
+    tracker.skip(unread - 1);
+    tracker.told.clear();
+    // The invalidation passes the read's reply, which may be older, so it has to come again.
+    let frames = [(); 3].map(|()| tracker.take().is_some());
+    assert_eq!((frames, tracker.told.join(" ")), ([false, true, false], "s s".into()));
 }
 
 #[test]
