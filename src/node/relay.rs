@@ -111,7 +111,8 @@ async fn carry(
 fn addressed(view: &View, listeners: &Listeners, taken: &[Outgoing]) -> Vec<(NodeId, Batch)> {
     let (published, to_all) = (Instant::now(), taken.iter().all(|one| one.to == To::All));
     let all = to_all.then(|| together(&Vec::from_iter(taken)));
-    let announcements = listeners.consult(taken.iter().filter_map(|one| one.to.topic()), published);
+    let topics = taken.iter().filter(|one| !one.messages.is_empty()).filter_map(|one| one.to.topic());
+    let announcements = listeners.consult(topics, published);
     let peers = view.topology.nodes.iter().filter(|(id, _)| **id != view.me).map(|(id, node)| {
         let announced = announcements.get(id);
         let meant = Vec::from_iter(taken.iter().filter(|one| one.to.includes(&view.topology, id, announced)));

@@ -8,6 +8,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use slotcast_base::id::GroupId;
+use slotcast_base::version;
 use slotcast_config::setting::NotifyScope;
 use slotcast_session::shared::clients::Client;
 use slotcast_session::shared::serving::FRESH;
@@ -77,7 +78,13 @@ impl StallWatch {
             if let Some(replica) = replica.filter(|_| has_failed || age > FRESH.min(patience)) {
                 replica.stalled.notify_waiters();
             }
-            is_deaf |= is_wanted && (has_failed || age > patience && is_led_elsewhere(&view, *id));
+            // However long a new replica takes to fill, the proposers send its node the notifications meanwhile.
+            let is_relied_on = || {
+                view.topology.version < version::LISTENER_TOPICS
+                    || server.publisher.event_sources.is_relied_on(*id)
+            };
+            is_deaf |=
+                is_wanted && (has_failed || age > patience && is_led_elsewhere(&view, *id) && is_relied_on());
         }
         self.retired.retain(|signal| signal.upgrade().inspect(|signal| signal.notify_waiters()).is_some());
         let is_time = self.searched.is_none_or(|then| now >= then + SEARCH_INTERVAL);

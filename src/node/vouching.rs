@@ -9,6 +9,7 @@
 //! The standalone port's tracking clients hear of the other shards from mirrors, which are kept running here and held to the same bound.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use slotcast_base::id::GroupId;
@@ -18,6 +19,7 @@ use tokio::time::Instant;
 use tracing::{info, warn};
 
 use crate::server::Server;
+use crate::server::push::event_sources::ReplicaState;
 use crate::server::push::mirrored::want_mirror;
 use crate::server::push::source::{Ports, Trackers};
 use crate::server::push::staleness::bound;
@@ -98,6 +100,7 @@ impl Vouching {
             }
         }
         self.look_at_mirrors(server, &view, now, bound);
+        tell_announcers(server, &view, now, bound);
         trackers.tend_sources(now);
         trackers.forget_moved();
     }
@@ -129,6 +132,20 @@ impl Vouching {
             self.mirrors.insert(*group, mirror);
         }
     }
+}
+
+/// Lets the replicas that have caught up take over their shards' keyspace notifications, and tells the other nodes.
+fn tell_announcers(server: &Server, view: &View, now: Instant, bound: Duration) {
+    let shards = server.shards.load();
+    let is_current = |replica: &&Arc<Shard>| {
+        as_of(replica, now).is_some_and(|as_of| now.saturating_duration_since(as_of) <= bound)
+    };
+    let states = view.topology.shards.iter().map(|(group, shard)| {
+        let current = shards.get(group).filter(is_current).map(|replica| replica.history.applied());
+        (*group, ReplicaState { stays: shard.copies.contains_key(&view.me), current })
+    });
+    let announcers = server.publisher.event_sources.follow(&states.collect());
+    server.publisher.subscribers().interest().set_announcers(announcers);
 }
 
 /// When a copy was as new as its leader's; none: never as far as it knows.

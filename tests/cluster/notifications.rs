@@ -1,12 +1,15 @@
 //! Keyspace notifications over the nodes of a cluster: every acknowledged change is heard of once.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::{Duration, Instant};
 
+use slotcast_testkit::poll;
 use slotcast_wire::slot::slot_of;
 
-use crate::nodes::{Cluster, Connection, LIMIT, ask};
+use crate::nodes::{Cluster, Connection, LIMIT, NODES, ask, is_arranged};
 use crate::standalone::{OFFSET, planned};
 
 /// Listens at some nodes for keys that are set.
@@ -146,4 +149,69 @@ fn a_plain_subscriber_hears_the_same_at_a_node_with_a_replica_and_at_one_without
             }
         }
     }
+}
+
+/// Sets keys during a `change` of the cluster. The subscriber at each of these ports hears of each key once.
+fn hear_all_once_during(cluster: &mut Cluster, ports: &[u16], name: &str, change: impl FnOnce(&mut Cluster)) {
+    let mut ears = Vec::from_iter(ports.iter().map(|port| Ears::at(&[*port])));
+    let mut client = Connection::open(cluster.ports[0] + OFFSET);
+    let is_over = Arc::new(AtomicBool::new(false));
+    let writer = std::thread::spawn({
+        let (is_over, name) = (is_over.clone(), name.to_owned());
+        move || {
+            let mut keys = Vec::new();
+            while !is_over.load(Relaxed) {
+                let key = format!("{name}:{}", keys.len());
+                assert_eq!(client.ask(&format!("SET {key} 1")), "+OK");
+                keys.push(key);
+                std::thread::sleep(Duration::from_millis(1));
+            }
+            keys
+        }
+    });
+    change(cluster);
+    is_over.store(true, Relaxed);
+    let keys = writer.join().unwrap();
+    for ears in &mut ears {
+        ears.until(cluster, &keys, 1);
+        let past = ears.keys.keys().find(|key| !key.starts_with(name) && !key.starts_with("last"));
+        assert_eq!(past, None, "it was set before the subscription");
+    }
+}
+
+fn until_arranged(cluster: &Cluster, nodes: usize) {
+    let known = format!("cluster_known_nodes:{nodes}\r");
+    let is_at_rest = |port: &u16| {
+        ask(*port, &["CLUSTER", "INFO"]).is_ok_and(|info| info.contains(&known)) && is_arranged(*port)
+    };
+    poll::until(LIMIT * 4, "the cluster is arranged", || cluster.ports[..nodes].iter().all(is_at_rest));
+}
+
+#[test]
+fn a_subscriber_hears_of_each_change_once_while_its_nodes_replicas_go_and_come_back() {
+    let mut cluster = planned(NODES, "events-replicas", &flags("node", "3")).serving();
+    cluster.is_led_at_home();
+    cluster.write(0..30);
+    cluster.has_equal_copies();
+    let ports = Vec::from_iter(cluster.ports.iter().map(|port| port + OFFSET));
+    for (name, copies) in [("fewer", "1"), ("more", "3")] {
+        hear_all_once_during(&mut cluster, &ports, name, |cluster| {
+            assert_eq!(cluster.ask(&["CLUSTER", "ARRANGE", "COPIES", copies]), "+OK");
+            until_arranged(cluster, NODES);
+        });
+    }
+}
+
+#[test]
+fn a_subscriber_hears_of_each_change_once_while_the_cluster_grows_and_shrinks() {
+    let mut cluster = planned(NODES, "events-resize", &flags("cluster", "3")).serving();
+    cluster.is_led_at_home();
+    let ports = [cluster.ports[0], cluster.ports[1] + OFFSET, cluster.ports[2]];
+    hear_all_once_during(&mut cluster, &ports, "key", |cluster| {
+        let new = cluster.add();
+        until_arranged(cluster, NODES + 1);
+        let id = ask(cluster.ports[new], &["CLUSTER", "MYID"]).unwrap();
+        assert_eq!(ask(cluster.ports[0], &["CLUSTER", "FORGET", id.trim()]).unwrap(), "+OK");
+        until_arranged(cluster, NODES);
+    });
 }

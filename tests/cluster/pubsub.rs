@@ -1,7 +1,7 @@
 //! Pub/Sub over the nodes of a cluster.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 use std::time::{Duration, Instant};
 
 use slotcast_base::version;
@@ -10,7 +10,7 @@ use slotcast_testkit::poll;
 use slotcast_testkit::proxy::{ANY_PORT, Link, listen, loopback};
 use slotcast_wire::args::OwnedArgs;
 
-use crate::nodes::{Cluster, Connection, LIMIT, NODES, ask};
+use crate::nodes::{Cluster, Connection, LIMIT, NODES, ask, is_arranged};
 use crate::standalone::{OFFSET, planned};
 
 #[test]
@@ -115,21 +115,35 @@ fn a_node_that_leaves_acknowledges_no_message_that_the_others_would_refuse() {
 
 /// One shard on three nodes, and a fourth node without a replica. Returns how many bytes the others have sent to the fourth.
 fn with_a_spare_node(name: &str, version: Option<u16>) -> (Cluster, Arc<AtomicUsize>) {
+    let received = Arc::new(AtomicUsize::new(0));
+    let counter = received.clone();
+    let count = move |bytes: &[u8]| {
+        counter.fetch_add(bytes.len(), SeqCst);
+        false
+    };
+    (with_a_watched_spare_node(name, version, count), received)
+}
+
+/// The same cluster. `holds` sees what is sent to the fourth node. A connection stalls while it says so, and then breaks.
+fn with_a_watched_spare_node(
+    name: &str,
+    version: Option<u16>,
+    holds: impl Fn(&[u8]) -> bool + Clone + Send + Sync + 'static,
+) -> Cluster {
     let flags = ["--durability", "memory", "--cluster-shards", "1", "--notify-keyspace-events", "E$"];
     let mut cluster = planned(NODES + 1, name, &flags);
     cluster.version = version;
     cluster.seeds = NODES;
     let bus_port = cluster.ports[NODES] + 10_000;
-    let received = Arc::new(AtomicUsize::new(0));
-    let counter = received.clone();
     let proxy = listen(ANY_PORT, move |client| {
-        let counter = counter.clone();
+        let holds = holds.clone();
         async move {
-            let count = |bytes: &[u8]| {
-                counter.fetch_add(bytes.len(), SeqCst);
-                false
-            };
-            Link::open(client, loopback(bus_port)).await?.carry_until(count, |_| false).await.map(drop)
+            let mut link = Link::open(client, loopback(bus_port)).await?;
+            let held = link.carry_until(&holds, |_| false).await?;
+            while held.as_deref().is_some_and(&holds) {
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            }
+            Ok(())
         }
     });
     for n in 0..NODES {
@@ -138,7 +152,7 @@ fn with_a_spare_node(name: &str, version: Option<u16>) -> (Cluster, Arc<AtomicUs
     cluster.run_with(NODES, &["--cluster-announce-bus-port", &proxy.unwrap().port().to_string()]);
     cluster.serves();
     cluster.is_arranged_everywhere();
-    (cluster, received)
+    cluster
 }
 
 /// Whether a sharded message, and a write's notification, each travel to the node whose `received` bytes are counted.
@@ -243,4 +257,59 @@ fn a_shard_channels_subscriber_goes_on_hearing_when_its_nodes_replica_is_taken_a
     for subscriber in &mut subscribers {
         assert_eq!(subscriber.array(), ["smessage", "news", "still"]);
     }
+}
+
+#[test]
+fn a_new_members_subscriber_gets_a_message_from_a_node_that_does_not_know_the_member_or_is_closed() {
+    let flags = ["--durability", "memory", "--cluster-shards", "1", "--cluster-region", "near"];
+    let mut cluster = Cluster::start("pubsub-unknown", &flags);
+    cluster.is_led_at_home();
+    let mut publisher = Connection::open(cluster.ports[2]);
+    assert_eq!(publisher.ask("PING"), "+PONG");
+    cluster.freeze_unfenced(2);
+    // A node of the same region would wait to take the silent one's place.
+    let new = cluster.add_with(&["--cluster-region", "far"]);
+    let is_member =
+        || ask(cluster.ports[new], &["CLUSTER", "INFO"]).is_ok_and(|it| it.contains("known_nodes:4"));
+    cluster.eventually("it has joined", is_member);
+    let mut subscriber = Connection::subscribed(cluster.ports[new], "SUBSCRIBE news");
+    // The node finds it in its socket before it has caught up with the topology.
+    publisher.send("PUBLISH news first\r\n");
+    cluster.signal(2, "CONT");
+    assert_eq!(publisher.line(), ":0");
+    assert!(["", "*3"].contains(&&subscriber.line()[..]));
+}
+
+#[test]
+fn a_subscriber_hears_notifications_however_long_its_nodes_new_replica_takes_to_fill() {
+    const BALLAST: &str = "a value that cannot travel";
+    let is_open = Arc::new(AtomicBool::new(false));
+    let holds = {
+        let is_open = is_open.clone();
+        move |bytes: &[u8]| {
+            !is_open.load(SeqCst) && bytes.windows(BALLAST.len()).any(|part| part == BALLAST.as_bytes())
+        }
+    };
+    let cluster = with_a_watched_spare_node("pubsub-filling", None, holds);
+    // What precedes it fills several messages, from which the replica learns who leads.
+    for value in ["x".repeat(6 << 20), BALLAST.into()] {
+        assert_eq!(
+            connect(cluster.ports[0] + OFFSET).call(["APPEND", "ballast", &value]).get(..9),
+            Some("(integer)")
+        );
+    }
+    let mut subscriber =
+        Connection::subscribed(cluster.ports[NODES] + OFFSET, "SUBSCRIBE __keyevent@0__:set");
+    let mut hears = |key: &str| {
+        assert_eq!(cluster.ask(&["SET", key, "1"]), "+OK");
+        assert_eq!(subscriber.array()[2], key);
+    };
+    assert_eq!(cluster.ask(&["CLUSTER", "ARRANGE", "COPIES", "4"]), "+OK");
+    // Longer than subscribers wait for a replica that has fallen behind.
+    std::thread::sleep(Duration::from_secs(7));
+    assert!(!is_arranged(cluster.ports[0]));
+    hears("filling");
+    is_open.store(true, SeqCst);
+    cluster.is_arranged_everywhere();
+    hears("filled");
 }

@@ -35,11 +35,11 @@ pub trait Observer: Audience + Send + Sync {
     fn wants_events(&self, _here: bool) -> bool {
         false
     }
-    /// What applying one unit did to keys of a database, by its names. `here`: on this node and no other, because it proposed the unit.
-    fn announce(&self, _database: u32, _here: bool, _events: &[Occurrence]) {}
+    /// What one unit of the entry at `index` did to keys of a database. `here`: on this node and no other, because it proposed the unit.
+    fn announce(&self, _index: u64, _database: u32, _here: bool, _events: &[Occurrence]) {}
     /// The same for a request that this node has executed without the log, so that no other replica knows of it.
     fn announce_unlogged(&self, database: u32, events: &[Occurrence]) {
-        self.announce(database, true, events);
+        self.announce(0, database, true, events);
     }
     /// A script has published these messages, on these channels. `here`: as above.
     fn publish(&self, _here: bool, _messages: &[Publication]) {}

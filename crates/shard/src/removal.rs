@@ -187,7 +187,7 @@ mod tests {
             true
         }
 
-        fn announce(&self, _: u32, _: bool, _: &[Occurrence]) {
+        fn announce(&self, _: u64, _: u32, _: bool, _: &[Occurrence]) {
             let keys = self.shard.upgrade().unwrap().keyspace.usage().keys;
             self.seen.lock().push((keys, self.removed.load(Relaxed)));
         }

@@ -213,7 +213,9 @@ impl Shard {
         if !events.is_empty() {
             match occasion.index {
                 None if occasion.here => self.observer.announce_unlogged(self.keyspace.number, &events),
-                _ => self.observer.announce(self.keyspace.number, occasion.here, &events),
+                index => {
+                    self.observer.announce(index.unwrap_or(0), self.keyspace.number, occasion.here, &events)
+                }
             }
         }
         if !locked.messages.is_empty() {

@@ -66,6 +66,7 @@ async fn announce(
     let mut announcer = Announcer::new(rand::random());
     let mut next_sweep = None;
     let mut topology = None;
+    let mut holds_channels = false;
     loop {
         let now = Instant::now();
         if next_sweep.take_if(|due| *due <= now).is_some() {
@@ -78,6 +79,11 @@ async fn announce(
         let current = view.load().topology.clone();
         if !topology.replace(current.clone()).is_some_and(|former| Arc::ptr_eq(&former, &current)) {
             interest.fit(current.nodes.len(), subscribable(&current, bus.me()));
+        }
+        let is_polled = current.version >= version::LISTENER_TOPICS && current.nodes.contains_key(&bus.me());
+        if is_polled && !std::mem::replace(&mut holds_channels, true) {
+            // Never removed, so a plain subscription waits only until each member has polled once.
+            interest.add(Topic::CHANNELS);
         }
         let may_poll = |node| !bus.find(node).is_err_and(|silence| silence > UNREACHABLE_AFTER);
         announcer.expect(&view.load(), may_poll);
@@ -208,7 +214,10 @@ impl Announcer {
         self.encoded.take_if(|(generation, _)| *generation != interest.generation());
         let encode = || {
             let (generation, topics) = interest.snapshot();
-            (generation, encode_answer(Edition { process: self.process, generation }, &topics))
+            (
+                generation,
+                encode_answer(Edition { process: self.process, generation }, &topics, &interest.announcers()),
+            )
         };
         self.encoded.get_or_insert_with(encode).clone()
     }

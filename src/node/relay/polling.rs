@@ -97,10 +97,12 @@ impl Poller<'_> {
             let poll = Poll { edition, withheld: ages.collect() };
             let asked = Instant::now();
             let answer = self.bus.submit(peer, Lane::Control, TOPICS_SERVICE, poll.encode()).await;
-            let Some((newest, topics)) = answer.ok().and_then(|answer| decode_answer(&answer).ok()) else {
+            let Some((newest, topics, announcers)) =
+                answer.ok().and_then(|answer| decode_answer(&answer).ok())
+            else {
                 return;
             };
-            *withheld = self.listeners.learn(self.node, topics, asked);
+            *withheld = self.listeners.learn(self.node, topics, announcers, asked);
             edition = Some(newest);
         }
     }

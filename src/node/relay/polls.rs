@@ -5,7 +5,9 @@
 
 use bytes::Bytes;
 use slotcast_base::codec::{Malformed, put_short, read_short, take};
+use slotcast_base::id::GroupId;
 use slotcast_base::time::Millis;
+use slotcast_session::pubsub::interest::Announcers;
 use slotcast_session::pubsub::topics::{Topic, Topics};
 
 /// The bus's service for polls, since [`slotcast_base::version::LISTENER_TOPICS`].
@@ -66,14 +68,25 @@ impl Poll {
 }
 
 /// The answer to a poll. An empty answer is none, and asks the caller to begin again.
-pub fn encode_answer(edition: Edition, topics: &Topics) -> Bytes {
+pub fn encode_answer(edition: Edition, topics: &Topics, announcers: &Announcers) -> Bytes {
     let mut out = Vec::new();
     edition.put(&mut out);
+    put_short(&mut out, announcers.len() as u64);
+    for (shard, after) in announcers {
+        put_short(&mut out, shard.0.into());
+        put_short(&mut out, *after);
+    }
     topics.put(&mut out);
     out.into()
 }
 
 /// Reads the answer to a poll.
-pub fn decode_answer(mut from: &[u8]) -> Result<(Edition, Topics), Malformed> {
-    Ok((Edition::read(&mut from)?, Topics::read(from)?))
+pub fn decode_answer(mut from: &[u8]) -> Result<(Edition, Topics, Announcers), Malformed> {
+    let edition = Edition::read(&mut from)?;
+    let mut announcers = Announcers::new();
+    for _ in 0..read_short(&mut from)? {
+        let shard = GroupId(read_short(&mut from)?.try_into().map_err(|_| Malformed)?);
+        announcers.insert(shard, read_short(&mut from)?);
+    }
+    Ok((edition, Topics::read(from)?, announcers))
 }

@@ -10,7 +10,8 @@ use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::time::Duration;
 
 use arc_swap::{ArcSwap, Guard};
-use slotcast_base::id::NodeId;
+use slotcast_base::id::{GroupId, NodeId};
+use slotcast_session::pubsub::interest::Announcers;
 use slotcast_session::pubsub::topics::{Topic, Topics};
 use tokio::time::Instant;
 
@@ -18,6 +19,7 @@ use tokio::time::Instant;
 #[derive(Clone)]
 pub struct Announced {
     topics: Arc<Topics>,
+    announcers: Arc<Announcers>,
     /// When the poll that brought them was sent. The node has acknowledged no other topic before, however late the answer was read.
     asked: Instant,
     /// Since when the node may have added topics that this one has not heard of.
@@ -28,6 +30,11 @@ impl Announced {
     /// Whether the node may have subscribers of a topic.
     pub fn may_listen(&self, topic: Topic) -> bool {
         self.outdated.is_some() || self.topics.covers(topic)
+    }
+
+    /// Whether the node's replica of a shard announces the events of the entry at `index`.
+    pub fn announces(&self, shard: GroupId, index: u64) -> bool {
+        self.announcers.get(&shard).is_some_and(|after| index > *after)
     }
 }
 
@@ -68,22 +75,40 @@ impl Listeners {
     /// A node has appeared in this one's topology. It may have been serving subscribers already, and was sent no message so far.
     pub fn meet(&self, node: NodeId, now: Instant) {
         if self.last_messages.iter().any(|last| last.load(SeqCst) > 0) {
-            let nothing = Announced { topics: Arc::default(), asked: self.begun, outdated: Some(now) };
+            let nothing = Announced {
+                topics: Arc::default(),
+                announcers: Arc::default(),
+                asked: self.begun,
+                outdated: Some(now),
+            };
             self.change(|all| all.insert(node, nothing));
         }
     }
 
-    /// Takes a node's topics, for which it was `asked` then. Returns the new ones of which a message may have been withheld from it,
-    /// each with the latest such time.
-    pub fn learn(&self, node: NodeId, topics: Topics, asked: Instant) -> Vec<(Topic, Instant)> {
-        let topics = Arc::new(topics);
-        let announced = Announced { topics: topics.clone(), asked, outdated: None };
-        let Some(former) = self.change(|all| all.insert(node, announced)) else { return Vec::new() };
+    /// Takes a node's topics and announcing replicas, for which it was `asked` then. Returns the topics of which a message may have
+    /// been withheld from it, each with the latest such time.
+    pub fn learn(
+        &self,
+        node: NodeId,
+        mut topics: Topics,
+        announcers: Announcers,
+        asked: Instant,
+    ) -> Vec<(Topic, Instant)> {
+        topics.extend([Topic::CHANNELS]);
+        let new =
+            Announced { topics: Arc::new(topics), announcers: Arc::new(announcers), asked, outdated: None };
+        let Some(former) = self.change(|all| all.insert(node, new.clone())) else { return Vec::new() };
+        let mut needed = new.topics.added_to(&former.topics);
+        // After a restart its replicas are silent at first.
+        if former.announcers.iter().any(|(shard, after)| !new.announces(*shard, after.saturating_add(1))) {
+            let notifications = [Topic::NOTIFICATIONS, Topic::STANDALONE_NOTIFICATIONS].into_iter();
+            needed.extend(notifications.filter(|it| former.topics.covers(*it) && new.topics.covers(*it)));
+        }
         let withheld = |topic: Topic| {
             let last = self.begun + Duration::from_millis(self.last_messages[topic.index()].load(SeqCst));
             (last > former.asked).then(|| (topic, former.outdated.map_or(last, |since| since.min(last))))
         };
-        topics.added_to(&former.topics).into_iter().filter_map(withheld).collect()
+        needed.into_iter().filter_map(withheld).collect()
     }
 
     /// This node no longer hears of the changes of another's topics, and withholds nothing from it.
@@ -121,13 +146,16 @@ mod tests {
         let listeners = Listeners::new(begun);
         let [early, withheld, heard, late] = [1, 2, 3, 4].map(Topic::slot);
         listeners.consult([early], at(5));
-        assert_eq!(listeners.learn(NODE, Topics::from_iter([heard]), at(10)), []);
+        assert_eq!(listeners.learn(NODE, Topics::from_iter([heard]), Announcers::new(), at(10)), []);
         let announcements = listeners.consult([withheld, heard], at(20));
         assert!(announcements[&NODE].may_listen(heard) && !announcements[&NODE].may_listen(withheld));
         listeners.distrust(NODE, at(30));
         assert!(listeners.consult([late], at(40))[&NODE].may_listen(late));
         let all = Topics::from_iter([early, withheld, heard, late]);
-        assert_eq!(listeners.learn(NODE, all, at(50)), [(withheld, at(21)), (late, at(30))]);
+        assert_eq!(
+            listeners.learn(NODE, all, Announcers::new(), at(50)),
+            [(withheld, at(21)), (late, at(30))]
+        );
     }
 
     #[test]
@@ -139,12 +167,47 @@ mod tests {
         listeners.consult([used], at(5));
         listeners.meet(NODE, at(10));
         assert!(listeners.consult([used], at(20))[&NODE].may_listen(used));
-        assert_eq!(listeners.learn(NODE, Topics::from_iter([used, unused]), at(30)), [(used, at(10))]);
+        assert_eq!(
+            listeners.learn(NODE, Topics::from_iter([used, unused]), Announcers::new(), at(30)),
+            [(used, at(10))]
+        );
 
         let started = Listeners::new(begun);
         started.meet(NODE, at(10));
         started.consult([used], at(20));
-        assert_eq!(started.learn(NODE, Topics::from_iter([used]), at(30)), []);
+        assert_eq!(started.learn(NODE, Topics::from_iter([used]), Announcers::new(), at(30)), []);
+    }
+
+    #[test]
+    fn a_plain_message_is_withheld_only_from_a_node_that_is_not_known() {
+        let begun = Instant::now();
+        let at = |millis| begun + Duration::from_millis(millis);
+        let listeners = Listeners::new(begun);
+        let learn = |asked| listeners.learn(NODE, Topics::default(), Announcers::new(), at(asked));
+        listeners.consult([Topic::CHANNELS], at(5));
+        listeners.meet(NODE, at(10));
+        assert_eq!(learn(20), [(Topic::CHANNELS, at(6))]);
+        listeners.consult([Topic::CHANNELS], at(30));
+        assert_eq!(learn(40), []);
+    }
+
+    #[test]
+    fn notifications_that_were_left_to_a_replica_that_has_become_silent_are_reported() {
+        let begun = Instant::now();
+        let at = |millis| begun + Duration::from_millis(millis);
+        let listeners = Listeners::new(begun);
+        let learn = |after| {
+            listeners.learn(
+                NODE,
+                Topics::from_iter([Topic::NOTIFICATIONS]),
+                [(GroupId(1), after)].into(),
+                begun,
+            )
+        };
+        learn(7);
+        listeners.consult([Topic::NOTIFICATIONS], at(5));
+        assert_eq!(learn(7), []);
+        assert_eq!(learn(9), [(Topic::NOTIFICATIONS, at(6))]);
     }
 
     #[test]
@@ -153,9 +216,12 @@ mod tests {
         let at = |millis| begun + Duration::from_millis(millis);
         let [first, second] = [1, 2].map(Topic::slot);
         let listeners = Listeners::new(begun);
-        listeners.learn(NODE, Topics::default(), at(0));
+        listeners.learn(NODE, Topics::default(), Announcers::new(), at(0));
         listeners.consult([second], at(2000));
-        assert_eq!(listeners.learn(NODE, Topics::from_iter([first]), at(10)), []);
-        assert_eq!(listeners.learn(NODE, Topics::from_iter([first, second]), at(2010)), [(second, at(2001))]);
+        assert_eq!(listeners.learn(NODE, Topics::from_iter([first]), Announcers::new(), at(10)), []);
+        assert_eq!(
+            listeners.learn(NODE, Topics::from_iter([first, second]), Announcers::new(), at(2010)),
+            [(second, at(2001))]
+        );
     }
 }

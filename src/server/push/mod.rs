@@ -3,6 +3,7 @@
 pub mod amendments;
 pub(crate) mod backlog;
 mod delivered;
+pub mod event_sources;
 pub mod feeding;
 pub mod invalidation;
 pub mod listeners;

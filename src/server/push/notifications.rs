@@ -4,8 +4,9 @@
 //! With the scope `node` an event is announced by the node that proposed the change (its shard's leader then), or that
 //! served the read: by exactly one, so who subscribes at every node gets it once, also while leadership moves. With
 //! `cluster` every node with a copy announces what it applies to its own subscribers, and the proposer sends it to the
-//! nodes without one: who subscribes at any node gets it once. Lost are, as with any message, those of a node that dies
-//! before its subscribers have read them. Where a snapshot lets a copy skip some, the subscribers that miss them are closed.
+//! nodes without one: who subscribes at any node gets it once, also while [replicas come and go](crate::server::push::event_sources).
+//! Lost are, as with any message, those of a node that dies before its subscribers have read them. Where a snapshot lets a replica skip
+//! some that were left to it, the subscribers that miss them are closed.
 //! Subscribers at the standalone port know of no other nodes, so for them the scope is always `cluster`.
 //!
 //! Only nodes that [listen](crate::server::push::listeners) are sent any. The `keymiss` of a read that is in no log goes to the other
@@ -33,11 +34,12 @@ use slotcast_shard::forwarding::messages::MessageId;
 use slotcast_shard::log::request::with_args;
 use slotcast_topology::Topology;
 use slotcast_topology::view::View;
+use slotcast_wire::position::Position;
 use slotcast_wire::slot::slot_of;
 use tokio::time::Instant;
 
 use crate::server::push::listeners::Announcements;
-use crate::server::push::publisher::{Messages, Publisher, STANDALONE_ONLY, To, message_of};
+use crate::server::push::publisher::{Except, Messages, Publisher, To, message_of, notification_marks};
 
 /// See the module's documentation.
 pub struct Notifications {
@@ -91,56 +93,64 @@ impl Notifications {
 
     fn has_listeners(&self, wanted: u32, shard: GroupId, here: bool) -> bool {
         let everywhere = wanted & EVERYWHERE != 0;
+        let next_entry = (!letters(wanted).admits(Class::Miss.letter())).then_some(u64::MAX);
         (here || everywhere || self.is_standalone) && self.publisher.subscribers().listens()
-            || here
-                && self.is_heard_elsewhere(
-                    topic(everywhere),
-                    self.except(shard, letters(wanted).admits(Class::Miss.letter())),
-                )
+            || here && self.is_heard_elsewhere(topic(everywhere), self.except(shard, next_entry))
     }
 
-    /// Announces what a log entry did to keys of a shard's database.
-    pub fn announce(&self, shard: GroupId, database: u32, here: bool, events: &[Occurrence]) {
-        self.announce_except(Some(shard), shard, database, here, events);
+    /// Announces what a log entry did to keys of a database.
+    pub fn announce(&self, entry: Position, database: u32, here: bool, events: &[Occurrence]) {
+        let shard = GroupId(entry.shard);
+        if here {
+            return self.announce_own(shard, Some(entry), database, events);
+        }
+        let has_topics = self.has_topics();
+        if !self.publisher.subscribers().listens() || !has_topics && self.is_leaving(shard) {
+            return;
+        }
+        let wanted = self.wanted.load(Ordering::Relaxed);
+        let marks = notification_marks(wanted & EVERYWHERE != 0, None);
+        if let Some(batch) = messages(letters(wanted), database, events, &marks) {
+            self.publisher
+                .event_sources
+                .deliver_applied(entry, has_topics, || self.publisher.hand_over(batch));
+        }
     }
 
     /// Announces the events of a request that is in no log.
     pub fn announce_unlogged(&self, shard: GroupId, database: u32, events: &[Occurrence]) {
-        self.announce_except(self.except(shard, true), shard, database, true, events);
+        self.announce_own(shard, None, database, events);
     }
 
-    fn announce_except(
-        &self,
-        except: Option<GroupId>,
-        shard: GroupId,
-        database: u32,
-        here: bool,
-        events: &[Occurrence],
-    ) {
+    /// Announces what this node has proposed or served, here and at the nodes that will not find it in a log.
+    fn announce_own(&self, shard: GroupId, entry: Option<Position>, database: u32, events: &[Occurrence]) {
         let wanted = self.wanted.load(Ordering::Relaxed);
         let everywhere = wanted & EVERYWHERE != 0;
-        let batch = |is_for_all| {
-            let batch = messages(letters(wanted), database, events, is_for_all);
-            (!batch.is_empty()).then_some(batch)
-        };
-        if here
-            && self.is_heard_elsewhere(topic(everywhere), except)
-            && let Some(batch) = batch(everywhere)
+        let batch = |marks: &[u8]| messages(letters(wanted), database, events, marks);
+        let except = self.except(shard, entry.map(|entry| entry.index));
+        let named = entry.filter(|_| matches!(except, Except::Announcers(..)));
+        if self.is_heard_elsewhere(topic(everywhere), except)
+            && let Some(batch) = batch(&notification_marks(everywhere, named))
         {
             self.publisher.send(To::Notified(topic(everywhere), except), batch);
         }
         if self.publisher.subscribers().listens()
-            && (here || !self.is_leaving(shard))
-            && let Some(batch) = batch(here || everywhere)
+            && let Some(batch) = batch(&[])
         {
             self.publisher.hand_over(batch);
         }
     }
 
-    /// A snapshot has brought a copy changes whose events were never announced here.
-    pub fn note_skipped(&self) {
+    /// This node opens a replica.
+    pub fn note_opened(&self, shard: GroupId) {
+        self.publisher.event_sources.open(shard);
+    }
+
+    /// A snapshot has brought a replica changes whose events it has never announced.
+    pub fn note_skipped(&self, shard: GroupId) {
         let wanted = self.wanted.load(Ordering::Relaxed);
-        if wanted != 0 && (wanted & EVERYWHERE != 0 || self.is_standalone) {
+        let were_sent = self.has_topics() && !self.publisher.event_sources.is_relied_on(shard);
+        if wanted != 0 && (wanted & EVERYWHERE != 0 || self.is_standalone) && !were_sent {
             self.publisher.close_keyspace_subscribers("a snapshot has skipped keyspace notifications");
         }
     }
@@ -165,13 +175,17 @@ impl Notifications {
             if keeps_up(&view.me) {
                 self.publisher.deliver_in_order(message, Some(id));
             }
-            let Some(led) = view.topology.shards.get(&shard).filter(|_| here) else { return };
+            if !here || !view.topology.shards.contains_key(&shard) {
+                return;
+            }
+            let except = self.except(shard, Some(u64::MAX));
             let to = if message.sharded { To::Slot(slot_of(message.channel)) } else { To::All };
             let announcements = self.publisher.listeners.consult(to.topic(), Instant::now());
             let needs_copy = |node: &NodeId| {
                 *node != view.me
                     && to.includes(&view.topology, node, announcements.get(node))
-                    && (!led.copies.contains_key(node) || self.publisher.is_relaying(*node, Instant::now))
+                    && (!except.includes(&view.topology, node, announcements.get(node))
+                        || self.publisher.is_relaying(*node, Instant::now))
             };
             for node in view.topology.nodes.keys().filter(|node| needs_copy(node) && keeps_up(node)) {
                 self.publisher.send_copy(*node, message, id);
@@ -185,20 +199,26 @@ impl Notifications {
         view.topology.shards.get(&shard).is_some_and(|shard| shard.leaving.contains_key(&view.me))
     }
 
-    /// The shard whose replicas need not be sent its events, because they find them in their logs.
-    fn except(&self, shard: GroupId, may_be_unlogged: bool) -> Option<GroupId> {
-        let has_topics = |view: &Arc<ArcSwap<View>>| view.load().topology.version >= version::LISTENER_TOPICS;
-        (!may_be_unlogged || !self.view.get().is_some_and(has_topics)).then_some(shard)
+    fn has_topics(&self) -> bool {
+        self.view.get().is_some_and(|view| view.load().topology.version >= version::LISTENER_TOPICS)
+    }
+
+    /// The nodes that need not be sent the events of a shard's entry at `index`, or of a request that is in no log.
+    fn except(&self, shard: GroupId, index: Option<u64>) -> Except {
+        match index {
+            _ if !self.has_topics() => Except::Replicas(shard),
+            Some(index) => Except::Announcers(shard, index),
+            None => Except::Nobody,
+        }
     }
 
     /// Whether [`To::Notified`] would include any node.
-    fn is_heard_elsewhere(&self, topic: Topic, except: Option<GroupId>) -> bool {
+    fn is_heard_elsewhere(&self, topic: Topic, except: Except) -> bool {
         let Some(view) = self.view.get().map(|view| view.load()) else { return false };
         let topology = &view.topology;
-        let replicas = except.and_then(|shard| topology.shards.get(&shard)).map(|shard| &shard.copies);
-        let any_lacks =
-            |nodes: &[NodeId]| nodes.iter().any(|id| replicas.is_none_or(|all| !all.contains_key(id)));
         let announcements = self.publisher.listeners.consult([topic], Instant::now());
+        let any_lacks =
+            |nodes: &[NodeId]| nodes.iter().any(|id| !except.includes(topology, id, announcements.get(id)));
         if let Some(known) = &*self.audience.load()
             && known.topic == topic
             && Arc::ptr_eq(&known.topology, topology)
@@ -207,7 +227,8 @@ impl Notifications {
             return any_lacks(&known.nodes);
         }
         let listens = |id: &NodeId| {
-            *id != view.me && To::Notified(topic, None).includes(topology, id, announcements.get(id))
+            *id != view.me
+                && To::Notified(topic, Except::Nobody).includes(topology, id, announcements.get(id))
         };
         let nodes: Vec<NodeId> = topology.nodes.keys().copied().filter(listens).collect();
         let is_heard = any_lacks(&nodes);
@@ -235,8 +256,8 @@ fn bits(live: &Live) -> u32 {
     }
 }
 
-/// The messages of those events that are wanted, the key's before the event's.
-fn messages(wanted: NotifyEvents, database: u32, events: &[Occurrence], is_for_all: bool) -> Messages {
+/// The messages of those events that are wanted, the key's before the event's, each behind `marks`. `None`: there are none.
+fn messages(wanted: NotifyEvents, database: u32, events: &[Occurrence], marks: &[u8]) -> Option<Messages> {
     let mut batch = Vec::new();
     let [of_key, of_event] = ["keyspace", "keyevent"].map(|what| format!("__{what}@{database}__:"));
     for Occurrence { event, key } in events.iter().filter(|one| wanted.admits(one.event.class.letter())) {
@@ -246,12 +267,12 @@ fn messages(wanted: NotifyEvents, database: u32, events: &[Occurrence], is_for_a
         {
             if wanted.admits(letter) {
                 let channel = &[prefix.as_bytes(), about].concat();
-                batch.extend((!is_for_all).then_some(STANDALONE_ONLY));
+                batch.extend_from_slice(marks);
                 Message { sharded: false, channel, payload }.put(&mut batch);
             }
         }
     }
-    batch.into()
+    (!batch.is_empty()).then(|| batch.into())
 }
 
 #[cfg(test)]
@@ -266,7 +287,7 @@ mod tests {
         let events =
             [one(Class::String, "set", b"a"), one(Class::New, "new", b"b"), one(Class::Generic, "del", b"c")];
         let told = |letters| {
-            let batch = messages(NotifyEvents::parse(letters).unwrap(), 0, &events, true);
+            let batch = messages(NotifyEvents::parse(letters).unwrap(), 0, &events, &[]).unwrap();
             let (mut from, mut told) = (&batch[..], Vec::new());
             while let Ok(message) = Message::read(&mut from) {
                 told.push(format!("{} {}", message.channel.escape_ascii(), message.payload.escape_ascii()));

@@ -21,6 +21,7 @@ use slotcast_tracking::ring::Ring;
 use slotcast_tracking::rings::Rings;
 use slotcast_tracking::segment::Touched;
 use slotcast_tracking::slots::Slots;
+use slotcast_wire::position::Position;
 
 use crate::server::push::invalidation::Invalidation;
 use crate::server::push::notifications::Notifications;
@@ -55,6 +56,7 @@ impl Observed {
         let ring = rings.open(shard, window(&config.live(), &rings));
         let always_keeps_log = config.startup.cluster_enabled;
         let source = invalidation.source(shard);
+        notifications.note_opened(shard);
         Self { shard, notifications, invalidation, source, rings, ring, always_keeps_log, metrics }
     }
 
@@ -112,8 +114,9 @@ impl Observer for Observed {
         self.notifications.wants(self.shard, here)
     }
 
-    fn announce(&self, database: u32, here: bool, events: &[Occurrence]) {
-        self.notifications.announce(self.shard, database, here, events);
+    fn announce(&self, index: u64, database: u32, here: bool, events: &[Occurrence]) {
+        let entry = Position { shard: self.shard.0, lineage: self.ring.lineage(), index };
+        self.notifications.announce(entry, database, here, events);
     }
 
     fn announce_unlogged(&self, database: u32, events: &[Occurrence]) {
@@ -142,7 +145,7 @@ impl Observer for Observed {
     }
 
     fn skipped(&self) {
-        self.notifications.note_skipped();
+        self.notifications.note_skipped(self.shard);
     }
 
     fn removed(&self, change: Change) {

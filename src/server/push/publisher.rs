@@ -13,7 +13,7 @@ use futures::FutureExt;
 use futures::future::Shared;
 use hashbrown::HashMap;
 use parking_lot::{Mutex, RwLock};
-use slotcast_base::codec::Malformed;
+use slotcast_base::codec::{Malformed, put_short, read_short};
 use slotcast_base::id::{GroupId, NodeId};
 use slotcast_base::metrics::Metrics;
 use slotcast_base::time::Millis;
@@ -27,12 +27,14 @@ use slotcast_session::shared::clients::Client;
 use slotcast_shard::forwarding::messages::MessageId;
 use slotcast_topology::Topology;
 use slotcast_wire::args::Args;
+use slotcast_wire::position::Position;
 use slotcast_wire::slot::slot_of;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::server::push::backlog::{Receiver, Sender, backlog};
 use crate::server::push::delivered::Delivered;
+use crate::server::push::event_sources::EventSources;
 use crate::server::push::listeners::{Announced, Listeners};
 use crate::server::push::outbox::Outbox;
 use crate::server::push::receipt::{Confirmation, Receipt};
@@ -42,10 +44,13 @@ pub const MAX_MESSAGE: usize = 64 << 20;
 
 /// In a batch, stands in front of a message that is only for subscribers at the standalone port. No message begins with it, and
 /// nodes that don't know it have no such port.
-pub const STANDALONE_ONLY: u8 = 2;
+const STANDALONE_ONLY: u8 = 2;
 
 /// In a batch, stands in front of a message's id, which is followed by the message.
 const NUMBERED: u8 = 3;
+
+/// In a batch, stands in front of the position of a notification's log entry, since [`version::LISTENER_TOPICS`].
+const OF_ENTRY: u8 = 4;
 
 /// A message waits for the notifications of so many requests. It passes a longer backlog, which would hold up its thread.
 const MAX_AHEAD: usize = 1024;
@@ -78,6 +83,8 @@ pub struct Publisher {
     pub lagging: Arc<Lagging>,
     /// What the other nodes' clients listen to.
     pub listeners: Arc<Listeners>,
+    /// Where the keyspace notifications of each shard come from.
+    pub event_sources: EventSources,
 }
 
 /// See [`Publisher::lagging`].
@@ -100,6 +107,7 @@ pub struct Marked<'a> {
     message: Message<'a>,
     is_standalone_only: bool,
     id: Option<MessageId>,
+    entry: Option<Position>,
 }
 
 impl<'a> Marked<'a> {
@@ -107,9 +115,27 @@ impl<'a> Marked<'a> {
     pub fn read(from: &mut &'a [u8]) -> Result<Self, Malformed> {
         let mut has_mark = |mark| from.strip_prefix(&[mark]).map(|rest| *from = rest).is_some();
         let is_standalone_only = has_mark(STANDALONE_ONLY);
-        let id = if has_mark(NUMBERED) { Some(MessageId::read(from)?) } else { None };
-        Ok(Self { message: Message::read(from)?, is_standalone_only, id })
+        let (mut id, mut entry) = (None, None);
+        if has_mark(NUMBERED) {
+            id = Some(MessageId::read(from)?);
+        } else if has_mark(OF_ENTRY) {
+            let shard = read_short(from)?.try_into().map_err(|_| Malformed)?;
+            entry = Some(Position { shard, lineage: read_short(from)?, index: read_short(from)? });
+        }
+        Ok(Self { message: Message::read(from)?, is_standalone_only, id, entry })
     }
+}
+
+/// What stands in front of each message of a batch of keyspace notifications.
+pub fn notification_marks(is_for_all: bool, entry: Option<Position>) -> Vec<u8> {
+    let mut marks = Vec::from_iter((!is_for_all).then_some(STANDALONE_ONLY));
+    if let Some(Position { shard, lineage, index }) = entry {
+        marks.push(OF_ENTRY);
+        for field in [shard.into(), lineage, index] {
+            put_short(&mut marks, field);
+        }
+    }
+    marks
 }
 
 fn encoded(message: Message<'_>, id: Option<MessageId>) -> Messages {
@@ -141,17 +167,44 @@ pub enum To {
     /// The same, and the nodes with a replica of the slot, which find the message in their logs. Each has to note it as delivered now,
     /// or a client that subscribes before the replica applies it would hear it behind later messages.
     LoggedSlot(u16),
-    /// Those that may listen to a topic of keyspace notifications, except the nodes with a replica of this shard.
-    Notified(Topic, Option<GroupId>),
+    /// Those that may listen to a topic of keyspace notifications.
+    Notified(Topic, Except),
     /// This one.
     Node(NodeId),
+}
+
+/// The nodes that are not sent a notification, because they find it in their logs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Except {
+    /// It is in no log.
+    Nobody,
+    /// All with a replica of this shard, as before [`version::LISTENER_TOPICS`].
+    Replicas(GroupId),
+    /// Those whose replica of this shard stays, and [announces](crate::server::push::event_sources) the entry at this index.
+    Announcers(GroupId, u64),
+}
+
+impl Except {
+    /// Whether a node is among them. `announced` is what this one has from it.
+    pub fn includes(self, topology: &Topology, id: &NodeId, announced: Option<&Announced>) -> bool {
+        let has_replica =
+            |shard| topology.shards.get(&shard).is_some_and(|shard| shard.copies.contains_key(id));
+        match self {
+            Except::Nobody => false,
+            Except::Replicas(shard) => has_replica(shard),
+            Except::Announcers(shard, index) => {
+                has_replica(shard) && announced.is_some_and(|announced| announced.announces(shard, index))
+            }
+        }
+    }
 }
 
 impl To {
     /// The topic that a node has to listen to, if any.
     pub fn topic(self) -> Option<Topic> {
         match self {
-            To::All | To::Node(_) => None,
+            To::Node(_) => None,
+            To::All => Some(Topic::CHANNELS),
             To::Slot(slot) | To::LoggedSlot(slot) => Some(Topic::slot(slot)),
             To::Notified(topic, _) => Some(topic),
         }
@@ -179,7 +232,7 @@ impl To {
             To::Notified(topic, except) => {
                 may_listen(topic)
                     && (topic == Topic::NOTIFICATIONS || is_standalone())
-                    && !except.is_some_and(has_replica)
+                    && !except.includes(topology, id, announced)
             }
         }
     }
@@ -246,6 +299,7 @@ impl Publisher {
             last_reads: Mutex::default(),
             lagging: Arc::default(),
             listeners: Arc::new(Listeners::new(Instant::now())),
+            event_sources: EventSources::default(),
         };
         (publisher, traffic)
     }
@@ -428,7 +482,15 @@ impl Publisher {
         mut count: impl FnMut(usize),
     ) -> Result<(), Malformed> {
         while !batch.is_empty() {
-            let Marked { message, is_standalone_only, id } = Marked::read(&mut batch)?;
+            let Marked { message, is_standalone_only, id, entry } = Marked::read(&mut batch)?;
+            if let Some(entry) = entry {
+                if !self.event_sources.admits_sent(entry) {
+                    count(0);
+                    continue;
+                }
+                // The replica may have announced the entries before it. No batch that is handed over names an entry.
+                self.deliver_handed_over();
+            }
             let is_meant = |outbox: &Outbox| {
                 let client = outbox.client();
                 client.since <= published && (!is_standalone_only || client.profile.lock().port.standalone)
@@ -555,7 +617,7 @@ mod tests {
         let (publisher, traffic) = publisher(true);
         let (mut traffic, now) = (traffic.expect("a cluster's"), Instant::now());
         for node in nodes {
-            publisher.listeners.learn(node, Topics::default(), now);
+            publisher.listeners.learn(node, Topics::default(), Default::default(), now);
         }
         publisher.listeners.distrust(silent, now);
         let message = Message { sharded: true, channel: b"news", payload: b"hi" };

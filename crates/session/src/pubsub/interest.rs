@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use parking_lot::Mutex;
+use slotcast_base::id::GroupId;
 use tokio::sync::{Notify, watch};
 
 use crate::pubsub::topics::{Topic, Topics};
@@ -16,6 +17,9 @@ const NEW_TOPICS_IN_CLUSTER: usize = 256;
 /// Bounds of one node's share of them. With more new topics than its share, a rush begins.
 const MIN_NEW_TOPICS: usize = 2;
 const MAX_NEW_TOPICS: usize = 32;
+
+/// The shards whose keyspace notifications a node takes from its own replica, each with the log index after which it does.
+pub type Announcers = BTreeMap<GroupId, u64>;
 
 /// Shared by the connections, which add and remove topics, and the task that announces them.
 #[derive(Default)]
@@ -28,6 +32,7 @@ pub struct Interest {
 #[derive(Default)]
 struct State {
     topics: BTreeMap<Topic, Held>,
+    announcers: Announcers,
     generation: u64,
     /// In a rush: the generation since which the node asks for all of `subscribable`.
     rush_since: Option<u64>,
@@ -63,8 +68,23 @@ impl Interest {
         (state.nodes, state.subscribable) = (nodes, subscribable);
     }
 
+    /// Takes the node's announcing replicas. A change begins a generation.
+    pub fn set_announcers(&self, announcers: Announcers) {
+        let mut state = self.state.lock();
+        if state.announcers != announcers {
+            state.announcers = announcers;
+            state.generation += 1;
+            self.changed.notify_one();
+        }
+    }
+
+    /// The announcing replicas of the newest generation.
+    pub fn announcers(&self) -> Announcers {
+        self.state.lock().announcers.clone()
+    }
+
     /// Counts a subscription. Returns the generation that has to be confirmed before it is acknowledged.
-    pub(crate) fn add(&self, topic: Topic) -> u64 {
+    pub fn add(&self, topic: Topic) -> u64 {
         let mut state = self.state.lock();
         if let Some(held) = state.topics.get_mut(&topic) {
             held.subscriptions += 1;

@@ -39,7 +39,7 @@ fn may_match(pattern: &[u8], prefix: &[u8]) -> bool {
     literal.starts_with(prefix) || literal != pattern && prefix.starts_with(literal)
 }
 
-/// What the other nodes have to send for a subscription, besides the messages of PUBLISH, which go everywhere.
+/// What the other nodes have to send for a subscription.
 fn topics(kind: Kind, name: &[u8], port: PortKind) -> impl Iterator<Item = Topic> {
     let is_notified = match kind {
         Kind::Channel => name.starts_with(NOTIFICATIONS),
@@ -47,7 +47,7 @@ fn topics(kind: Kind, name: &[u8], port: PortKind) -> impl Iterator<Item = Topic
         Kind::Shard => false,
     };
     let topics = [
-        (kind == Kind::Shard).then(|| Topic::slot(slot_of(name))),
+        Some(if kind == Kind::Shard { Topic::slot(slot_of(name)) } else { Topic::CHANNELS }),
         is_notified.then_some(Topic::NOTIFICATIONS),
         (is_notified && port.standalone).then_some(Topic::STANDALONE_NOTIFICATIONS),
     ];
@@ -198,7 +198,12 @@ impl Registry {
     pub fn of_topics(&self, topics: &BTreeSet<Topic>) -> BTreeSet<u64> {
         let is_notified =
             topics.contains(&Topic::NOTIFICATIONS) || topics.contains(&Topic::STANDALONE_NOTIFICATIONS);
-        let mut ids = if is_notified { self.under_prefix(NOTIFICATIONS) } else { BTreeSet::new() };
+        let prefix = if topics.contains(&Topic::CHANNELS) {
+            Some(&b""[..])
+        } else {
+            is_notified.then_some(NOTIFICATIONS)
+        };
+        let mut ids = prefix.map(|prefix| self.under_prefix(prefix)).unwrap_or_default();
         self.shards.each(|name, subscribers| {
             if topics.contains(&Topic::slot(slot_of(name))) {
                 ids.extend(&subscribers.ids);

@@ -3,7 +3,7 @@
 use slotcast_base::codec::{Malformed, put_short, read_short};
 use slotcast_wire::slot::SLOTS;
 
-/// The shard channels of one slot, or keyspace notifications.
+/// The shard channels of one slot, keyspace notifications, or the channels of `PUBLISH`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Topic(u16);
 
@@ -14,8 +14,10 @@ impl Topic {
     pub const STANDALONE_NOTIFICATIONS: Topic = Topic(SLOTS as u16 + 1);
     /// Stands for the shard channels of all slots.
     pub const ANY_SLOT: Topic = Topic(SLOTS as u16 + 2);
+    /// The channels of `PUBLISH`. Every member listens to them, so only a node that does not know the member withholds any.
+    pub const CHANNELS: Topic = Topic(SLOTS as u16 + 3);
     /// How many topics there are.
-    pub const COUNT: usize = SLOTS + 3;
+    pub const COUNT: usize = SLOTS + 4;
 
     /// The shard channels of a slot.
     pub fn slot(slot: u16) -> Topic {
