@@ -138,6 +138,7 @@ fn a_plain_subscriber_hears_the_same_at_a_node_with_a_replica_and_at_one_without
         for (request, events) in [
             ("EXISTS k", &["keymiss"][..]),
             ("GETDEL k", &["keymiss"]),
+            ("MULTI\r\nEXISTS k\r\nSET k 0\r\nEXEC", &["keymiss", "set"]),
             ("SET k 1", &["set"]),
             ("EVAL \"redis.call('incr', KEYS[1])\" 1 k", &["incrby"]),
             ("PEXPIRE k 100", &["expire", "expired"]),

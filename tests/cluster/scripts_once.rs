@@ -184,7 +184,7 @@ fn what_a_script_reads_is_tracked_and_what_it_calls_is_counted() {
 }
 
 #[test]
-fn a_transaction_s_reads_are_executed_only_where_they_are_answered() {
+fn a_transaction_s_miss_is_announced_also_where_it_is_not_answered() {
     let (cluster, mut client, port) = one_shard("unanswered", &["--notify-keyspace-scope", "cluster"]);
     let follower = cluster.ports.iter().find(|other| **other != port).unwrap();
     // Or the listener could hear of an earlier write.
@@ -196,8 +196,8 @@ fn a_transaction_s_reads_are_executed_only_where_they_are_answered() {
     for request in ["MULTI", "GET {a}absent", "SET {a}there 1", "EXEC"] {
         client.ask(request);
     }
-    let first = listener.reply();
-    assert!(first.contains("{a}there"), "{first}");
+    let heard = [listener.reply(), listener.reply()];
+    assert!(heard[0].contains("{a}absent") && heard[1].contains("{a}there"), "{heard:?}");
 }
 
 #[test]

@@ -196,6 +196,9 @@ impl Shard {
                     is_answered && is_affordable(selected, (command, *args), occasion, reply.mark() - start);
             }
             if !is_answered && !command.may_change(*args) {
+                if let Some(selected) = databases.first().and_then(|number| held.get_mut(number)) {
+                    note_misses(command, selected, *args);
+                }
                 continue;
             }
             if !command.is_write() {

@@ -150,6 +150,7 @@ impl Shard {
                 is_answered && is_affordable(&locked, (command, *args), occasion, reply.mark() - start);
             // An entry's EVAL_RO changes which texts are known.
             if are_apart && !is_answered && !command.may_change(*args) && !command.runs_scripts() {
+                note_misses(command, &mut locked, *args);
                 continue;
             }
             if !command.is_write() {
@@ -332,4 +333,34 @@ pub(crate) fn needs_of_all(
         }
     });
     union_of(watched.chain(requests))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use slotcast_base::id::GroupId;
+    use slotcast_base::time::Clock;
+    use slotcast_command::table::row_of;
+    use slotcast_wire::args::OwnedArgs;
+    use slotcast_wire::reply::Proto;
+
+    use super::*;
+
+    #[test]
+    fn a_transaction_s_reads_are_executed_only_where_they_are_answered() {
+        let shard = Arc::new(Shard::new(GroupId(1), Arc::new(Nobody), Clock::System, 1));
+        shard.put_back(&OwnedArgs::from_iter(["SETRANGE", "{a}long", "100000", "x"]));
+        let words = [&["get", "{a}long"][..], &["incr", "{a}n"]].map(OwnedArgs::from_iter);
+        let requests = words.each_ref().map(|words| (row_of(words.as_args()).unwrap(), words.as_args()));
+        for author in [None, Some(7)] {
+            let local = Occasion::local(1, 1, Asker { author, ..Asker::default() });
+            let occasion = Occasion { index: Some(2), here: false, ..local };
+            let mut replies = Vec::new();
+            let reply = &mut Reply::new(&mut replies, Proto::Resp2);
+            assert!(shard.transaction(&[], &requests, (occasion, &mut Stopwatch::default()), reply).is_ok());
+            // A reply that is made and dropped leaves its buffer large.
+            assert_eq!(replies.capacity() > 100_000, author.is_some());
+        }
+    }
 }
