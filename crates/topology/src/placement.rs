@@ -18,6 +18,7 @@ use slotcast_base::id::{GroupId, NodeId};
 
 use crate::arrangement::Placement;
 use crate::capacity::{Capacity, Need, Wait};
+use crate::migrations::{Ranges, count};
 use crate::{Topology, regions};
 
 /// What is to be placed.
@@ -29,6 +30,8 @@ pub(crate) struct Goal<'a> {
     pub evens_out: bool,
     /// The nodes that give a replica for that, before others with as many.
     pub givers: &'a [NodeId],
+    /// The shards' slots, if those nodes are to give their largest shard.
+    pub largest_of: Option<&'a BTreeMap<GroupId, Ranges>>,
     /// Shards that count as gone.
     pub ending: &'a [GroupId],
 }
@@ -36,7 +39,7 @@ pub(crate) struct Goal<'a> {
 impl Goal<'_> {
     /// For all shards, with nodes that have equally many replicas.
     pub fn even(voters: usize) -> Self {
-        Goal { voters, evens_out: true, givers: &[], ending: &[] }
+        Goal { voters, evens_out: true, givers: &[], largest_of: None, ending: &[] }
     }
 }
 
@@ -47,15 +50,16 @@ pub(crate) fn changes(
     goal: Goal<'_>,
     capacity: &mut Capacity,
 ) -> BTreeMap<GroupId, Placement> {
-    let lasting = topology.shards.iter().filter(|(group, _)| !goal.ending.contains(group));
-    let now = BTreeMap::from_iter(lasting.map(|(id, shard)| {
-        let (copies, following) = (shard.voting().collect(), shard.following.clone());
-        (*id, Placement { home: shard.home, copies, following })
-    }));
+    let now = topology.placements(goal.ending);
     let able: BTreeSet<NodeId> = topology.at_home().filter(|id| !silent.contains(id)).collect();
     let quota = topology.zone_quota(goal.voters);
     let load = Load::of(topology, goal.ending);
-    let mut placer = Placer { topology, silent, able: &able, wanted: goal.voters, quota, load, capacity };
+    let paired = now.values().flat_map(|place| {
+        place.copies.iter().copied().filter(|id| topology.in_zone_of(*id, &place.copies) > 1)
+    });
+    let paired = if quota > 1 { paired.collect() } else { BTreeSet::new() };
+    let mut placer =
+        Placer { topology, silent, able: &able, wanted: goal.voters, quota, paired, load, capacity };
     let mut places = now.clone();
     // A shard that most of the emptiest nodes hold already has the fewest of them to choose from, so it chooses first.
     let fewest = able.iter().map(|id| placer.load.copies(*id)).min();
@@ -76,13 +80,24 @@ pub(crate) fn changes(
     while let Some(to) = takers.iter().copied().min_by_key(|id| placer.load.copies(*id))
         && able.iter().any(|id| placer.load.copies(*id) >= placer.load.copies(to) + 2)
     {
-        if !placer.even_out(&mut places, to, goal.givers) {
+        if !placer.even_out(&mut places, to, goal) {
             takers.remove(&to);
         }
     }
     regions::follow(topology, silent, &mut places, capacity);
     places.retain(|group, place| now.get(group) != Some(place));
     places
+}
+
+impl Topology {
+    /// Where the shards are now, without the `ending` ones.
+    pub(crate) fn placements(&self, ending: &[GroupId]) -> BTreeMap<GroupId, Placement> {
+        let lasting = self.shards.iter().filter(|(group, _)| !ending.contains(group));
+        BTreeMap::from_iter(lasting.map(|(id, shard)| {
+            let copies = shard.voting().collect();
+            (*id, Placement { home: shard.home, copies, following: shard.following.clone() })
+        }))
+    }
 }
 
 /// How much each node has.
@@ -129,6 +144,8 @@ struct Placer<'a> {
     wanted: usize,
     /// The most of them that a zone should have.
     quota: usize,
+    /// Nodes that share a shard with another of their zone. Only they can hand a replica on to another zone.
+    paired: BTreeSet<NodeId>,
     load: Load,
     capacity: &'a mut Capacity,
 }
@@ -206,7 +223,8 @@ impl Placer<'_> {
         others.sort_by_cached_key(|id| {
             let is_tight =
                 [Need::Automatic, Need::Requested].map(|need| !self.capacity.fits(*id, group, need));
-            (!self.capacity.holds(*id, group), is_tight, self.load.copies(*id), self.load.homes(*id), *id)
+            let load = (self.load.copies(*id), !self.paired.contains(id), self.load.homes(*id));
+            (!self.capacity.holds(*id, group), is_tight, load, *id)
         });
         let mut waits = None;
         for (count, need, wait) in
@@ -286,7 +304,7 @@ impl Placer<'_> {
     }
 
     /// Moves one voter to a node from another that has at least two more, if there is any that may move.
-    fn even_out(&mut self, places: &mut BTreeMap<GroupId, Placement>, to: NodeId, first: &[NodeId]) -> bool {
+    fn even_out(&mut self, places: &mut BTreeMap<GroupId, Placement>, to: NodeId, goal: Goal<'_>) -> bool {
         let has_more = |id: &NodeId| self.load.copies(*id) >= self.load.copies(to) + 2;
         let givers: BTreeSet<NodeId> = self.able.iter().copied().filter(has_more).collect();
         if givers.is_empty() {
@@ -303,13 +321,14 @@ impl Placer<'_> {
         let mut moves = Vec::new();
         for (group, place) in places.iter().filter(|(_, place)| !place.copies.contains(&to)) {
             let voters = |id: NodeId| self.topology.in_zone_of(id, &place.copies);
+            let slots = goal.largest_of.and_then(|owned| owned.get(group)).map(|ranges| count(ranges));
             for from in place.copies.intersection(&givers).copied() {
                 let is_within_zone = self.topology.zone(from) == self.topology.zone(to);
                 // The quota is for a shard that has all its voters.
                 let quota = if place.copies.len() < self.wanted { 0 } else { self.quota };
                 if is_within_zone || voters(to) < quota.max(voters(from)) {
                     let leadership = (!self.should_lead(place, to), place.home == from);
-                    let giver = (self.load.copies(from), first.contains(&from), from);
+                    let giver = (self.load.copies(from), goal.givers.contains(&from), slots, from);
                     let others = place.copies.iter().filter(|id| **id != from);
                     let is_repeated = own.iter().any(|nodes| others.clone().all(|id| nodes.contains(id)));
                     let overlap = (is_repeated, others.filter_map(|id| shared.get(id)).max());

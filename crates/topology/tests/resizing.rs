@@ -230,7 +230,7 @@ fn check(what: &str, model: &Model, cost: &Cost) {
 
 #[test]
 fn a_hundred_nodes_have_at_most_500_ranges_and_are_about_equally_full() {
-    for (step, zones) in [(1, 0), (1, 3), (3, 3), (10, 0), (97, 0)] {
+    for (step, zones) in [(1, 0), (1, 2), (1, 3), (3, 3), (10, 0), (97, 0)] {
         let mut model = Model::formed(3, zones);
         let (mut traffic, mut share) = (0.0_f64, f64::MAX);
         for first in (4..=100).step_by(step.into()) {
@@ -244,10 +244,9 @@ fn a_hundred_nodes_have_at_most_500_ranges_and_are_about_equally_full() {
             model.ranges()
         );
         assert!(model.ranges() <= 500);
-        // A single node of a larger zone gets only two replicas, for the same new shard.
-        assert!(traffic <= if zones == 0 || step % zones == 0 { 1.5 } else { 1.7 });
+        assert!(traffic <= 1.5);
         // In a zone of 33, one node has a fourth replica.
-        assert!(imbalance < if zones == 0 { 1.2 } else { 1.5 });
+        assert!(imbalance < if zones == 3 { 1.35 } else { 1.2 });
     }
 }
 
@@ -262,7 +261,8 @@ fn a_full_cluster_takes_one_more_node_without_evicting() {
 
 #[test]
 fn a_node_leaves_without_evicting_keys_that_fit() {
-    for (nodes, zones, percent) in [(4, 0, 74), (6, 0, 80), (6, 3, 49), (7, 0, 82), (9, 3, 65), (100, 0, 70)]
+    for (nodes, zones, percent) in
+        [(4, 0, 74), (6, 0, 80), (6, 3, 49), (7, 0, 82), (9, 3, 65), (30, 0, 82), (100, 0, 70)]
     {
         for is_dead in [false, true] {
             let mut model = Model::formed(nodes, zones).filled(percent);
@@ -298,27 +298,96 @@ fn any_node_can_leave_a_cluster_that_has_doubled() {
     }
 }
 
-/// Its neighbours have no room for a shard's slots, so they go to many shards, at the price of more traffic.
+/// Its neighbours have no room for a shard's slots, so they go to many shards, at the price of more traffic: at least 1.58.
 #[test]
 fn a_nearly_full_cluster_spreads_the_keys_of_a_leaving_node() {
     let mut model = Model::formed(30, 0).filled(95);
     let cost = model.remove([4]);
     println!("30 nodes at 95%, less one: {:.2} times the least traffic", cost.traffic);
-    assert!(cost.peak < model.limit.unwrap() && (1.0..1.7).contains(&cost.traffic), "{cost:?}");
+    assert!(cost.peak < model.limit.unwrap() && (1.0..1.62).contains(&cost.traffic), "{cost:?}");
 }
 
 /// The zone's other nodes cannot share the replicas equally. Those with a fourth one get smaller shards.
+/// What does not fit on these two has to change its shard, which makes the traffic at least 1.33, 1.67 and 1.80.
 #[test]
 fn a_zone_that_loses_a_node_evicts_no_keys_that_fit() {
-    for (nodes, percent) in [(12, 73), (30, 85), (99, 90)] {
+    for (nodes, percent, most) in [(12, 73, 1.34), (30, 85, 1.85), (99, 90, 2.1)] {
         let mut model = Model::formed(nodes, 3).filled(percent);
         let cost = model.remove([4]);
         println!(
             "{nodes} nodes in zones at {percent}%, less one: {:.2} times the least traffic",
             cost.traffic
         );
-        assert!(cost.peak < model.limit.unwrap() && cost.traffic < 2.2, "{nodes} nodes: {cost:?}");
+        assert!(cost.peak < model.limit.unwrap() && cost.traffic < most, "{nodes} nodes: {cost:?}");
     }
+}
+
+impl Model {
+    /// Clusters of so many nodes: formed at once, and grown one node at a time.
+    fn formed_and_grown(nodes: u8, zones: u8) -> [Model; 2] {
+        let mut grown = Model::formed(3, zones);
+        for n in 4..=nodes {
+            grown.add([n]);
+        }
+        [Model::formed(nodes, zones), grown]
+    }
+
+    /// Removes a node under a limit that the others would fill to so many percent, if those of a zone were equally full.
+    fn without(mut self, leaving: u8, percent: u64) -> f64 {
+        let nodes = self.topology.nodes.len() as u64;
+        let mut zones: BTreeMap<&str, u64> = BTreeMap::new();
+        for (_, node) in self.topology.nodes.iter().filter(|(other, _)| **other != id(leaving)) {
+            *zones.entry(&node.zone).or_default() += 1;
+        }
+        let all = self.below[SLOTS];
+        let needed = (COPIES as u64 * all / (nodes - 1)).max(all / zones.values().min().unwrap());
+        let limit = (needed * 100 / percent).max(self.fullest() * 100 / 98);
+        self.limit = Some(limit);
+        let cost = self.remove([leaving]);
+        assert!(
+            cost.peak < limit,
+            "{nodes} nodes in {} zones at {percent}%, less {leaving}: {cost:?}",
+            self.zones
+        );
+        cost.traffic
+    }
+}
+
+/// Removes each node of each cluster in turn, and prints the traffic. Nothing is evicted, and each node keeps a shard to lead.
+fn any_node_leaves(sizes: &[u8], percents: &[u64]) {
+    for zones in [0, 2, 3] {
+        let models = Vec::from_iter(sizes.iter().flat_map(|nodes| Model::formed_and_grown(*nodes, zones)));
+        for percent in percents {
+            let mut traffic = Vec::new();
+            for model in &models {
+                let nodes = model.topology.nodes.len() as u8;
+                traffic.extend((1..=nodes).map(|n| model.clone().without(n, *percent)));
+            }
+            traffic.sort_by(f64::total_cmp);
+            let median = traffic[traffic.len() / 2];
+            let worst = traffic[traffic.len() - 1];
+            println!(
+                "{zones} zones, {percent}% full afterwards: median {median:.2}, worst {worst:.2} times the least traffic"
+            );
+            let most = match (zones, percent) {
+                (0, ..=85) => 1.5,
+                (0, _) => 1.65,
+                _ => 2.3,
+            };
+            assert!(worst <= most && (median <= 1.5 || *percent > 85));
+        }
+    }
+}
+
+#[test]
+fn any_node_can_leave_with_or_without_zones() {
+    any_node_leaves(&[7, 10, 17], &[50, 95]);
+}
+
+#[test]
+#[ignore = "takes minutes: scripts/test --long"]
+fn any_node_can_leave_a_cluster_of_up_to_thirty() {
+    any_node_leaves(&Vec::from_iter(4..=30), &[50, 85, 95]);
 }
 
 #[test]

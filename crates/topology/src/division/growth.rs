@@ -12,8 +12,8 @@ use slotcast_wire::slot::SLOTS;
 use crate::arrangement::{Arrangement, Placement};
 use crate::capacity::Need;
 use crate::division::shares::{self, Candidate};
-use crate::division::{Case, Resize, placing, split_off};
-use crate::migrations::Wanted;
+use crate::division::{Case, LIGHTEST_PERCENT, Resize, placing, split_off};
+use crate::migrations::{Wanted, count};
 use crate::placement::Goal;
 use crate::{Topology, placement, regions};
 
@@ -30,7 +30,7 @@ impl Case<'_> {
             return Some(Resize::Step(placing(repairs)));
         }
         let best = self.new_place(|_| true)?;
-        let moves = self.gifts(self.candidates(&best.copies));
+        let moves = self.cheap_gifts(&best);
         if best.copies.iter().all(|id| self.takes_freely(*id, &moves)) {
             return Some(Resize::Step(self.founding(best, moves)));
         }
@@ -48,7 +48,12 @@ impl Case<'_> {
         let is_as_safe =
             |place: &Placement| place.copies.len() == best.copies.len() && crowding(place) <= crowding(&best);
         let with_moves = |place: Option<Placement>| Some((place.filter(is_as_safe)?, moves.clone()));
-        let roomy = with_moves(self.new_place(|id| self.takes_freely(id, &moves)));
+        let roomy = self.new_place(|id| self.takes_freely(id, &moves)).filter(is_as_safe).map(|place| {
+            // Other nodes have other neighbours.
+            let own = self.gifts(self.candidates(&place.copies));
+            let fits = place.copies.iter().all(|id| self.takes_freely(*id, &own));
+            (place, if fits { own } else { moves.clone() })
+        });
         let found = match self.is_settled() {
             true => roomy
                 .or_else(|| self.split(best.home).filter(|(place, _)| is_as_safe(place)))
@@ -77,6 +82,35 @@ impl Case<'_> {
     /// Whether a node takes these slots without evicting a key, and keeps room for writes.
     fn takes_freely(&self, id: NodeId, moves: &[Wanted]) -> bool {
         self.takes(id, moves, Need::Automatic) && self.takes(id, moves, Need::Lossless)
+    }
+
+    /// The slots of a new shard on these nodes. Only its neighbours give them if that keeps a single new node's traffic within 1.5 times
+    /// what the node gets, and they have enough.
+    fn cheap_gifts(&self, place: &Placement) -> Vec<Wanted> {
+        let mut candidates = self.candidates(&place.copies);
+        let usual = self.gifts(candidates.clone());
+        let is_for_one_node = self.shape.shards == 0
+            && self.topology.shards.len() + 1 == self.wanted_shards
+            && self.load().copies(place.home) == 0;
+        if !is_for_one_node {
+            return usual;
+        }
+        candidates.retain(|it| it.is_neighbour);
+        let slots = |moves: &[Wanted]| moves.iter().map(|it| count(&it.slots)).sum::<usize>();
+        let all = slots(&usual);
+        let far = usual.iter().filter(|gift| candidates.iter().all(|it| it.shard != gift.from));
+        let far: usize = far.map(|gift| count(&gift.slots)).sum();
+        // A node of one of the larger zones gets fewer replicas, for the same new shard.
+        let peers = self.topology.in_zone_of(place.home, &Vec::from_iter(self.topology.at_home()));
+        let in_zone = self.wanted_shards * self.topology.zone_quota(self.wanted_voters);
+        let replicas = (in_zone / peers.max(1)).clamp(1, self.wanted_voters.max(1));
+        // The slots go to the followers, the far ones also to the leader, and then the other replicas to the new node.
+        let sent = self.wanted_voters.saturating_sub(1) * all + far + (replicas - 1) * all;
+        if far == 0 || 2 * sent <= 3 * replicas * all {
+            return usual;
+        }
+        let near = self.gifts(candidates);
+        if 100 * slots(&near) >= LIGHTEST_PERCENT * all { near } else { usual }
     }
 
     /// The slots of the new shard.

@@ -4,7 +4,9 @@
 //! shard has given slots to a new one (`growth`), and before it takes those of an ending one (`shrinkage`). Where that order would
 //! evict keys, the other one is used.
 
+mod ending;
 mod growth;
+mod leaders;
 mod shares;
 mod shrinkage;
 
@@ -22,6 +24,8 @@ use crate::{Shape, Shard, Topology, placement};
 
 /// For fewer bytes of moving slots it does not pay to move leaders together.
 const SHARED_LEADER_BYTES: u64 = 1 << 20;
+/// To make room or save traffic, a shard may have as little as this percentage of the equal part: four such take less than three others.
+const LIGHTEST_PERCENT: usize = 70;
 
 /// What a resize needs next, ahead of the ordinary placement of replicas.
 pub(crate) enum Resize {
@@ -68,6 +72,14 @@ impl<'a> Case<'a> {
 
     /// The next change of replicas or slots.
     pub fn arrangement(&mut self) -> Option<Arrangement> {
+        let mut arrangement = self.step()?;
+        if self.shape.shards == 0 {
+            leaders::keep_one_each(self.topology, self.silent, &mut arrangement);
+        }
+        Some(arrangement)
+    }
+
+    fn step(&mut self) -> Option<Arrangement> {
         let ending = self.ending();
         match self.shrink(&ending).or_else(|| ending.is_empty().then(|| self.grow())?) {
             Some(Resize::Step(arrangement)) => return Some(arrangement),
@@ -75,7 +87,12 @@ impl<'a> Case<'a> {
             None => {}
         }
         let evens_out = !self.topology.migrations.open.iter().any(|open| open.is_arranged);
-        let goal = Goal { evens_out, ..Goal::even(self.wanted_voters) };
+        // A new node in one of the larger zones gets fewer replicas than others hold, so it gets the largest ones.
+        let by_size = self.shape.shards == 0
+            && self.topology.has_zones()
+            && self.topology.zone_quota(self.wanted_voters) == 1;
+        let goal =
+            Goal { evens_out, largest_of: by_size.then_some(&self.owned), ..Goal::even(self.wanted_voters) };
         let shards = placement::changes(self.topology, self.silent, goal, self.capacity);
         if !shards.is_empty() {
             return Some(placing(shards));

@@ -6,6 +6,7 @@
 use std::cmp::Reverse;
 
 use slotcast_base::id::GroupId;
+use slotcast_wire::slot::SLOTS;
 
 /// The shards that take the slots of an ending one. Where there are no more than these, all shards stay equal.
 const TAKERS: usize = 6;
@@ -15,6 +16,8 @@ const GIVERS: usize = 5;
 const BONUS: usize = 30;
 /// The same while more shards are to come. The neighbours are new shards then, and should not give away what they have just got.
 const SMALL_BONUS: usize = 12;
+/// Where not all shards take slots, a neighbour is filled further than the others by this percentage of the equal part.
+const LEAD: usize = 4;
 
 /// A shard that may take part.
 #[derive(Clone, Copy)]
@@ -36,7 +39,8 @@ pub(super) fn given(mut candidates: Vec<Candidate>, part: usize, is_last: bool) 
     let bonus = if is_last { BONUS } else { SMALL_BONUS };
     candidates
         .sort_by_key(|candidate| Reverse((candidate.slots + candidate.bonus(part, bonus), candidate.shard)));
-    if candidates.len() > TAKERS {
+    // The candidates may be just a few of a large cluster's shards.
+    if candidates.len() > TAKERS || is_last && part < SLOTS / (TAKERS + 1) {
         candidates.truncate(GIVERS);
     }
     let surplus = |level: usize| candidates.iter().map(move |it| (it.shard, it.slots.saturating_sub(level)));
@@ -48,8 +52,11 @@ pub(super) fn given(mut candidates: Vec<Candidate>, part: usize, is_last: bool) 
 pub(super) fn taken(mut candidates: Vec<Candidate>, part: usize, slots: usize) -> Vec<(GroupId, usize)> {
     candidates
         .sort_by_key(|candidate| (candidate.slots + part - candidate.bonus(part, BONUS), candidate.shard));
+    let lead = if candidates.len() > TAKERS { LEAD } else { 0 };
     candidates.truncate(TAKERS);
-    let room = |level: usize| candidates.iter().map(move |it| (it.shard, level.saturating_sub(it.slots)));
+    let room = |level: usize| {
+        candidates.iter().map(move |it| (it.shard, (level + it.bonus(part, lead)).saturating_sub(it.slots)))
+    };
     let enough = slots + candidates.first().map_or(0, |first| first.slots);
     let level = (part..enough).find(|level| total(room(*level)) >= slots).unwrap_or(enough.max(part));
     up_to(slots, room(level))

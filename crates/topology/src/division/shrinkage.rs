@@ -1,4 +1,4 @@
-//! Shards that end: which ones, and where their slots go.
+//! Shards that end: where their slots go, and when the replicas of the others move.
 //!
 //! The replicas of an ending shard stay where they are, also on a node that leaves. The other shards are placed as if it were gone
 //! already. That is the end state, and each step towards it is taken as soon as it costs no key.
@@ -11,63 +11,18 @@ use slotcast_wire::slot::SLOTS;
 
 use crate::arrangement::{Arrangement, Placement};
 use crate::capacity::{Capacity, Need, Sizes};
-use crate::division::{Case, Resize, placing, shares, split_off};
-use crate::migrations::{State, Wanted};
+use crate::division::{Case, LIGHTEST_PERCENT, Resize, placing, shares, split_off};
+use crate::migrations::Wanted;
 use crate::placement::Goal;
 use crate::{Shard, placement};
 
 /// Where room is short, an ending shard's slots are dealt out in so many portions. Each may become a migration.
 const PORTIONS: usize = 128;
-/// A shard keeps this percentage of the equal part when it gives slots to make room: four such shards take less than three others.
-const LIGHTEST_PERCENT: usize = 70;
 
 /// The shards that are elsewhere in the end state.
-type Moves = BTreeMap<GroupId, Placement>;
+pub(super) type Moves = BTreeMap<GroupId, Placement>;
 
 impl Case<'_> {
-    /// The shards that are too many, in the order in which they end.
-    pub(super) fn ending(&self) -> Vec<GroupId> {
-        let shards = &self.topology.shards;
-        let mut ending = Vec::from_iter(self.drained());
-        let mut homes: BTreeMap<NodeId, usize> = BTreeMap::new();
-        for (_, shard) in shards.iter().filter(|(group, _)| !ending.contains(group)) {
-            *homes.entry(shard.home).or_default() += 1;
-        }
-        let mut left = Vec::from_iter(shards.iter().filter(|(group, _)| !ending.contains(group)).map(
-            |(group, shard)| {
-                (*group, shard.home, self.slots(*group), !self.topology.removed.contains(&shard.home))
-            },
-        ));
-        while left.len() > self.wanted_shards {
-            let next = (0..left.len()).min_by_key(|at| {
-                let (group, home, slots, is_staying) = left[*at];
-                // Rather than the only one of its home: each node is to lead something.
-                (slots > 0, is_staying, homes.get(&home) == Some(&1), slots, Reverse(group))
-            });
-            let Some(next) = next else { break };
-            let (group, home, ..) = left.swap_remove(next);
-            homes.entry(home).and_modify(|count| *count -= 1);
-            ending.push(group);
-        }
-        ending
-    }
-
-    /// A shard that was one too many and has given away half or more of its slots. If it is none too many by now, it ends all the same
-    /// and a new one takes its place: nothing else would give it slots again. One that somebody has emptied by hand stays as it is.
-    fn drained(&self) -> Option<GroupId> {
-        let mut by_size =
-            Vec::from_iter(self.topology.shards.keys().map(|group| (self.slots(*group), *group)));
-        by_size.sort_unstable();
-        let was_giving = |group: GroupId| {
-            let last =
-                self.topology.migrations.over.iter().rfind(|over| over.from == group || over.to == group);
-            last.is_some_and(|over| over.from == group && over.is_arranged && over.state == State::Done)
-        };
-        let second = by_size.get(1)?.0;
-        let small = by_size.into_iter().take_while(|(slots, _)| 2 * slots <= second);
-        small.map(|(_, group)| group).find(|group| was_giving(*group))
-    }
-
     /// The next step towards the end state. `None`: there is none that the ordinary placement of replicas should wait for.
     pub(super) fn shrink(&mut self, ending: &[GroupId]) -> Option<Resize> {
         let mut shards = self.topology.shards.values();
@@ -86,15 +41,13 @@ impl Case<'_> {
         if !self.topology.shards.values().all(|shard| self.is_sound(shard, is_unheard)) {
             return Some(Resize::Pending);
         }
-        let goal = Goal { ending, ..Goal::even(self.wanted_voters) };
-        let unlimited = &mut Capacity::new(self.topology, &Sizes::default());
-        let moves = placement::changes(self.topology, self.silent, goal, unlimited);
+        let moves = self.end_state(ending, self.silent);
         let is_reachable = self
             .at_the_end(ending, &moves)
             .iter()
             .all(|(id, held)| self.is_away(*id) || self.capacity.lossless_excess(*id, held).is_none());
-        // A move that only makes room is of use once the shards have their last sizes, and if all else fits then.
-        let early = self.lossless(&moves, ending.is_empty() && is_reachable);
+        // A move that only makes room is of use once a single shard is left to end, and if all else fits then.
+        let early = self.lossless(&moves, ending.len() <= 1 && is_reachable);
         if !early.is_empty() && (is_reachable || !ending.is_empty()) {
             return Some(Resize::Step(placing(early)));
         }
@@ -167,37 +120,39 @@ impl Case<'_> {
             || capacity.lossless_room(id, &held).is_none_or(|room| room >= share)
     }
 
-    /// Moves slots out of a shard of a node that is to have one replica more than others of its zone, and lacks the room for that. They go
-    /// only to shards of no such node, so none comes back.
+    /// Moves slots out of a shard of a node that lacks room for the end state, such as one with a replica more than others. They go
+    /// only to shards whose nodes have room, so none comes back. A shard that has yet to move gives first: it travels lighter then.
     fn lighten(&mut self, moves: &Moves) -> Option<Arrangement> {
         if self.shape.shards != 0 || !self.may_move_slots() {
             return None;
         }
         let held = self.at_the_end(&[], moves);
-        let has_more = |(id, shards): &(&NodeId, &BTreeSet<GroupId>)| {
-            let mut peers =
-                held.iter().filter(|(other, _)| self.topology.zone(**other) == self.topology.zone(**id));
-            shards.len() > self.wanted_voters && peers.any(|(_, theirs)| theirs.len() < shards.len())
-        };
-        let loaded = BTreeMap::from_iter(held.iter().filter(has_more));
-        let (excess, from) = loaded.iter().find_map(|(id, shards)| {
-            let excess = self.capacity.lossless_excess(**id, shards)?;
-            Some((excess, shards.iter().copied().max_by_key(|shard| self.slots(*shard))?))
+        let lightest = SLOTS / self.wanted_shards * LIGHTEST_PERCENT / 100;
+        let (excess, from) = held.iter().filter(|(id, _)| !self.is_away(**id)).find_map(|(id, shards)| {
+            let excess = self.capacity.lossless_excess(*id, shards)?;
+            let able = shards.iter().copied().filter(|shard| self.slots(*shard) > lightest);
+            Some((excess, able.max_by_key(|shard| (moves.contains_key(shard), self.slots(*shard)))?))
         })?;
-        let spare = self.slots(from).checked_sub(SLOTS / self.wanted_shards * LIGHTEST_PERCENT / 100)?;
+        let spare = self.slots(from) - lightest;
         let slots = (1..=spare).find(|slots| *slots == spare || self.bytes(from, *slots) > excess)?;
-        let targets = self
-            .topology
-            .shards
-            .keys()
-            .copied()
-            .filter(|shard| loaded.values().all(|held| !held.contains(shard)));
-        let taken = self.by_room(from, slots, targets, Rooms::new(self, from, &held))?;
+        let targets = Vec::from_iter(self.topology.shards.keys().copied());
+        let taken = self.by_room(from, slots, &targets, Rooms::new(self, from, &held))?;
         self.dealt(from, taken)
     }
 
+    /// The moves to the end state, which has no regard for room.
+    pub(super) fn end_state(&self, ending: &[GroupId], silent: &BTreeSet<NodeId>) -> Moves {
+        let goal = Goal { ending, ..Goal::even(self.wanted_voters) };
+        let unlimited = &mut Capacity::new(self.topology, &Sizes::default());
+        placement::changes(self.topology, silent, goal, unlimited)
+    }
+
     /// The shards of each node in the end state.
-    fn at_the_end(&self, ending: &[GroupId], moves: &Moves) -> BTreeMap<NodeId, BTreeSet<GroupId>> {
+    pub(super) fn at_the_end(
+        &self,
+        ending: &[GroupId],
+        moves: &Moves,
+    ) -> BTreeMap<NodeId, BTreeSet<GroupId>> {
         let mut held: BTreeMap<NodeId, BTreeSet<GroupId>> = BTreeMap::new();
         for (group, shard) in self.topology.shards.iter().filter(|(group, _)| !ending.contains(group)) {
             let nodes = match moves.get(group) {
@@ -251,10 +206,11 @@ impl Case<'_> {
         candidates.retain(|candidate| !ending.contains(&candidate.shard));
         let even = shares::taken(candidates.clone(), SLOTS.div_ceil(candidates.len().max(1)), slots);
         let rooms = Rooms::new(self, from, &self.at_the_end(ending, moves));
+        let targets = Vec::from_iter(candidates.iter().map(|candidate| candidate.shard));
         let lossless =
             match rooms.clone().hold(even.iter().map(|(to, slots)| (*to, self.bytes(from, *slots)))) {
                 true => Some(even.clone()),
-                false => self.by_room(from, slots, candidates.iter().map(|candidate| candidate.shard), rooms),
+                false => self.by_room(from, slots, &targets, rooms),
             };
         let taken = lossless.map_or(even, |taken| first_stage(taken, moves));
         self.dealt(from, taken)
@@ -274,14 +230,13 @@ impl Case<'_> {
         &self,
         from: GroupId,
         slots: usize,
-        targets: impl Iterator<Item = GroupId>,
+        targets: &[GroupId],
         rooms: Rooms,
     ) -> Option<Vec<(GroupId, usize)>> {
-        let targets = Vec::from_iter(targets);
         let candidates = self.candidates(&self.topology.shards.get(&from)?.voting().collect());
         let neighbours = candidates.iter().filter(|it| it.is_neighbour).map(|it| it.shard).collect();
-        self.in_portions(from, slots, &targets, &neighbours, rooms.clone())
-            .or_else(|| self.in_portions(from, slots, &targets, &BTreeSet::new(), rooms))
+        self.in_portions(from, slots, targets, &neighbours, rooms.clone())
+            .or_else(|| self.in_portions(from, slots, targets, &BTreeSet::new(), rooms))
     }
 
     /// Gives each portion to the target whose nodes have most room, among the `preferred` ones while it fits there.
