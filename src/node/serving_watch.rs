@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use slotcast_base::id::GroupId;
+use slotcast_base::id::{GroupId, NodeId};
 use slotcast_cluster::Cluster;
 use slotcast_raft::wal::flush::Condition;
 use slotcast_session::context::Context;
@@ -33,18 +33,23 @@ const OVERDUE: Duration = Duration::from_secs(3);
 /// The other nodes are told of what has been lacking for so long, and so hear nothing of an ordinary failover.
 const NEWSWORTHY: Duration = Duration::from_secs(1);
 
-/// For how long something has been true of each shard without a break.
-#[derive(Default)]
-struct Spells(BTreeMap<GroupId, Duration>);
+/// For how long something has been true of each shard or node without a break.
+struct Spells<Id>(BTreeMap<Id, Duration>);
 
-impl Spells {
-    fn look(&mut self, shards: impl IntoIterator<Item = GroupId>, passed: Duration) {
-        let lasted = |shard| self.0.get(&shard).map_or(Duration::ZERO, |before| *before + passed);
-        self.0 = shards.into_iter().map(|shard| (shard, lasted(shard))).collect();
+impl<Id> Default for Spells<Id> {
+    fn default() -> Self {
+        Spells(BTreeMap::new())
+    }
+}
+
+impl<Id: Copy + Ord> Spells<Id> {
+    fn look(&mut self, ids: impl IntoIterator<Item = Id>, passed: Duration) {
+        let lasted = |id| self.0.get(&id).map_or(Duration::ZERO, |before| *before + passed);
+        self.0 = ids.into_iter().map(|id| (id, lasted(id))).collect();
     }
 
-    fn reaching(&self, length: Duration) -> BTreeSet<GroupId> {
-        self.0.iter().filter(|(_, lasted)| **lasted >= length).map(|(shard, _)| *shard).collect()
+    fn reaching(&self, length: Duration) -> BTreeSet<Id> {
+        self.0.iter().filter(|(_, lasted)| **lasted >= length).map(|(id, _)| *id).collect()
     }
 }
 
@@ -62,9 +67,10 @@ struct Watch {
     recovering: Duration,
     /// With `cluster-require-full-coverage yes` and no standalone port, a better node would change nothing but the probe.
     ignores_better_nodes: bool,
-    lacking: Spells,
+    missed: Spells<NodeId>,
+    lacking: Spells<GroupId>,
     /// Counted for each shard, so that failovers which follow each other do not add up.
-    better_elsewhere: Spells,
+    better_elsewhere: Spells<GroupId>,
 }
 
 impl Watch {
@@ -82,6 +88,7 @@ impl Watch {
             self.was_to_stay = Some(stays);
         }
         self.lasted = seen.map_or(Duration::ZERO, |_| self.lasted + passed);
+        self.missed.look(view.unreachable.iter().copied(), passed);
         self.lacking.look(view.lacking(), passed);
         self.better_elsewhere.look(view.served_better_elsewhere(), passed);
         let is_outdone = !self.ignores_better_nodes && !self.better_elsewhere.reaching(grace).is_empty();
@@ -100,9 +107,9 @@ impl Watch {
 
     /// What to tell the other nodes after a look that has found this `outage`.
     fn offer(&mut self, view: &View, outage: Option<Outage>, is_behind: bool, passed: Duration) -> Offer {
-        let is_out = matches!(outage, Some(Outage::CutOff | Outage::Leaderless));
+        let is_out = matches!(outage, Some(Outage::CutOff | Outage::Leaderless | Outage::Unreached));
         // Early, so that its leaderships have gone before other nodes send their clients away for lack of them.
-        if is_out || self.lasted >= NEWSWORTHY && view.is_cut_off() {
+        if is_out || self.lasted >= NEWSWORTHY && (view.is_cut_off() || view.is_unreached()) {
             self.recovering = NEWSWORTHY;
             return Offer::Nothing;
         }
@@ -168,7 +175,7 @@ pub async fn watch(context: Arc<Context>, cluster: Arc<Cluster>) {
             && !context.config.startup.serves_standalone();
         let outage = watch.look(&view, has_disk_failed, passed, grace);
         // First, so that this node's own Sentinel names another to the clients that it closes.
-        cluster.offer(watch.offer(&view, outage, is_behind, passed));
+        cluster.offer(watch.offer(&view, outage, is_behind, passed), watch.missed.reaching(NEWSWORTHY));
         match (std::mem::replace(&mut declared, outage), outage) {
             (before, Some(outage)) if before != Some(outage) => declare(&context, outage),
             (_, Some(Outage::Leaving)) | (None, None) => {}
@@ -196,7 +203,7 @@ fn declare(context: &Context, outage: Outage) {
         });
         for client in &clients {
             // A node that still reaches the leaders can answer what its clients have begun.
-            let can_answer = !matches!(outage, Outage::CutOff | Outage::Leaderless | Outage::Outdone);
+            let can_answer = matches!(outage, Outage::DiskFailed | Outage::Leaving | Outage::Removed);
             if can_answer && !client.profile.lock().port.sentinel { client.dismiss() } else { client.kill() }
         }
         clients.len()

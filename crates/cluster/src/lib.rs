@@ -38,7 +38,7 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
-use slotcast_base::id::GroupId;
+use slotcast_base::id::{GroupId, NodeId};
 use slotcast_base::time::Millis;
 use slotcast_net::bus::Bus;
 use slotcast_raft::group::Group;
@@ -242,9 +242,9 @@ impl Cluster {
         }
     }
 
-    /// Tells the other nodes what this one's clients get.
-    pub fn offer(&self, offer: Offer) {
-        self.view_publisher.offer(offer);
+    /// Tells the other nodes what this one's clients get, and whom it has missed.
+    pub fn offer(&self, offer: Offer, missed: BTreeSet<NodeId>) {
+        self.view_publisher.offer(offer, missed);
     }
 
     /// Has those try again who wait for other routes: something else has changed that they were refused for.

@@ -38,7 +38,13 @@ pub async fn keep_members(group: Group, identity: Arc<NodeIdentity>, view: Arc<A
         } else {
             now.nodes.keys().copied().filter(|id| !identity.bus.is_available(*id)).collect()
         };
-        let wanted = wanted(&now, group.id(), &silent, &view.load().cut_off_nodes());
+        let cut_off = view.load().cut_off_nodes();
+        let mut wanted = wanted(&now, group.id(), &silent, &cut_off);
+        // The metadata group has no preferred leader, but nobody could propose anything to this one.
+        if group.id() == GroupId::META && cut_off.contains(&identity.site.me) {
+            let is_fit = |node: NodeId| !cut_off.contains(&node) && identity.bus.is_available(node);
+            wanted.home = wanted.voters.iter().find(|(_, member)| is_fit(member.node)).map(|(id, _)| *id);
+        }
         draining.note(&now, group.id());
         let mut step = next(&group, &mut home, &wanted, &identity);
         if matches!(step, MembershipStep::ChangeVoters(_) | MembershipStep::RemoveLearner(_)) {

@@ -98,10 +98,14 @@ impl ViewPublisher {
         });
     }
 
-    /// What this node's clients get now.
-    pub fn offer(&self, offer: Offer) {
-        if self.own_bulletin.borrow().offer != offer {
-            self.amend_bulletin(&mut self.facts.lock(), |own| own.offer = offer);
+    /// What this node's clients get now, and whom it has missed.
+    pub fn offer(&self, offer: Offer, missed: BTreeSet<NodeId>) {
+        let told = self.own_bulletin.borrow().clone();
+        if told.offer != offer || told.missed != missed {
+            self.amend_bulletin(&mut self.facts.lock(), |own| {
+                own.offer = offer;
+                own.missed = missed;
+            });
         }
     }
 

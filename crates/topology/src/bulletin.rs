@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use slotcast_base::id::{GroupId, MemberId};
+use slotcast_base::id::{GroupId, MemberId, NodeId};
 
 use crate::{Leadership, Topology};
 
@@ -17,6 +17,8 @@ pub struct Bulletin {
     pub leads: BTreeMap<GroupId, Lead>,
     /// What its clients get.
     pub offer: Offer,
+    /// The nodes that it has missed for longer than a failover takes. One that reaches it cannot tell that by itself.
+    pub missed: BTreeSet<NodeId>,
 }
 
 /// A member that leads its group.

@@ -28,6 +28,12 @@ impl View {
         self.topology.shards.keys().copied().filter(|shard| self.lacks(*shard) && has_slots(shard)).collect()
     }
 
+    /// Whether most nodes say that they miss this one, as they do behind a firewall that lets only its own calls through.
+    pub fn is_unreached(&self) -> bool {
+        let missing = self.bulletins.values().filter(|bulletin| bulletin.missed.contains(&self.me)).count();
+        self.topology.version >= version::BULLETINS && 2 * missing > self.topology.nodes.len()
+    }
+
     /// Whether a node has given up its clients to the others. After an outage of all nodes none has, as none knows its offer at once.
     pub fn has_yielded(&self, node: NodeId) -> bool {
         let serves =
@@ -99,7 +105,10 @@ mod tests {
         let mut view = View::new(id(1), topology.clone().into());
         for (shard, home) in topology.shards.iter().map(|(id, shard)| (*id, shard.home)) {
             let leads = [(shard, lead(&topology, shard, home, 1))].into();
-            view.bulletins.insert(home, Arc::new(Bulletin { leads, offer: Offer::AllBut([].into()) }));
+            view.bulletins.insert(
+                home,
+                Arc::new(Bulletin { leads, offer: Offer::AllBut([].into()), missed: [].into() }),
+            );
             if home == view.me {
                 view.observed.insert(shard, SeenLeadership { term: 1, leader: Some(home), serving: true });
             }
@@ -190,7 +199,7 @@ mod tests {
         let topology = view.topology.clone();
         let (shard, held) = topology.shards.iter().find(|(_, shard)| !shard.votes(id(1))).unwrap();
         let successor = held.voting().find(|node| *node != held.home).unwrap();
-        let says = |lead| Bulletin { leads: [(*shard, lead)].into(), offer: Offer::default() };
+        let says = |lead| Bulletin { leads: [(*shard, lead)].into(), ..Bulletin::default() };
         let stranger = Lead { member: MemberId::MAX, ..lead(&topology, *shard, held.home, 9) };
         let bulletins =
             [lead(&topology, *shard, successor, 3), lead(&topology, *shard, held.home, 2), stranger]

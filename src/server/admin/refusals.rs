@@ -38,6 +38,9 @@ impl Refusals {
             Serving::Out(Outage::CutOff | Outage::Leaderless, _) => {
                 Some("sends its clients away, because it reaches no leader. Look at its network.")
             }
+            Serving::Out(Outage::Unreached, _) => Some(
+                "sends its clients away, because most nodes do not reach it. Look at what blocks its bus port.",
+            ),
             Serving::Out(Outage::Outdone, _) => Some(
                 "sends its clients away, because it misses a shard's leader that other nodes reach. Look at the network between them.",
             ),

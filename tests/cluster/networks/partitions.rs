@@ -62,6 +62,33 @@ fn a_master_is_fenced_once_although_the_others_get_it_back_late() {
     });
 }
 
+/// A firewall lets the first node's own calls through, and their answers.
+#[test]
+fn a_node_that_nobody_reaches_gives_up_its_shard_and_its_subscribers() {
+    in_lab(|lab| {
+        let addresses = start_with_first_as_master(lab, "");
+        let mut subscriber = TcpStream::connect(format!("{}:6379", addresses[0])).unwrap();
+        subscriber.set_read_timeout(Some(LIMIT)).unwrap();
+        subscriber.write_all(b"SUBSCRIBE news\r\n").unwrap();
+        for machine in &MACHINES[1..] {
+            lab.cut_calls(machine, &addresses[0]);
+        }
+        let other = format!("{}:6381", addresses[1]);
+        tells(&format!("{}:6379", addresses[1]), "CLUSTER NODES", &["fail"]);
+        tells(&other, "SET b new", &["OK"]);
+        // This goes through the metadata group.
+        tells(&other, "CLUSTER ARRANGE COPIES 2", &["OK"]);
+        let mut heard = String::new();
+        subscriber.read_to_string(&mut heard).expect("it would miss the other nodes' messages");
+        assert!(heard.contains("news"), "{heard}");
+        tells(&format!("{}:6381", addresses[0]), "ROLE", &["slave"]);
+        for machine in &MACHINES[1..] {
+            lab.heal_calls(machine);
+        }
+        tells(&format!("{}:6381", addresses[0]), "GET b", &["new"]);
+    });
+}
+
 /// Three nodes; their addresses. The first is the Sentinels' master, and forwards the writes of the key `c`.
 fn start_with_first_as_master(lab: &mut Lab, flags: &str) -> [String; 3] {
     let addresses = place(lab, 10);

@@ -16,6 +16,8 @@ pub enum Outage {
     CutOff,
     /// No shard has a leader that it knows of. That is all it notices if only the other nodes' calls fail.
     Leaderless,
+    /// See [`View::is_unreached`].
+    Unreached,
     /// See [`View::served_better_elsewhere`].
     Outdone,
     /// Its write-ahead log takes nothing until it is restarted.
@@ -30,7 +32,13 @@ impl Outage {
     /// What a view shows. Every failover is one for a moment; a shard that is down while others serve is none.
     pub fn seen_in(view: &View) -> Option<Outage> {
         let is_leaderless = || view.topology.shards.keys().all(|shard| view.leader(*shard).is_none());
-        if view.is_cut_off() { Some(Outage::CutOff) } else { is_leaderless().then_some(Outage::Leaderless) }
+        if view.is_cut_off() {
+            Some(Outage::CutOff)
+        } else if view.is_unreached() {
+            Some(Outage::Unreached)
+        } else {
+            is_leaderless().then_some(Outage::Leaderless)
+        }
     }
 
     /// For clients and the log.
@@ -38,6 +46,7 @@ impl Outage {
         match self {
             Outage::CutOff => "it reaches no majority of its cluster",
             Outage::Leaderless => "it knows no leader of any shard",
+            Outage::Unreached => "most nodes of its cluster do not reach it",
             Outage::Outdone => "it misses the leader of a shard that another node serves",
             Outage::DiskFailed => "its disk has failed",
             Outage::Leaving => "it is leaving its cluster, or joins it anew",
@@ -92,7 +101,9 @@ impl Declared {
     /// As it is now, and when it was declared. One that a view has shown ends with the first view that doesn't.
     pub fn current(&self, view: &View) -> Option<(Outage, Instant)> {
         match (*self.outage.lock())? {
-            (Outage::CutOff | Outage::Leaderless, since) => Some((Outage::seen_in(view)?, since)),
+            (Outage::CutOff | Outage::Leaderless | Outage::Unreached, since) => {
+                Some((Outage::seen_in(view)?, since))
+            }
             (Outage::Outdone, _) if view.served_better_elsewhere().is_empty() => None,
             lasting => Some(lasting),
         }
