@@ -9,6 +9,8 @@ from dataclasses import dataclass
 CACHE_BOUND_S = 10
 # For a client that reads from replicas: the default of `replica-max-staleness`.
 REPLICA_BOUND_S = 1
+# After so long Redisson, with the manual's settings, sends a request again without giving up the first attempt.
+RESEND_S = 0.6
 WRITES = ("set", "delete", "put")
 KEYED = (*WRITES, "get", "cached")
 CONNECTION_LOST = re.compile(r"closed|closing|reset|EOF|end of stream|broken pipe|EPIPE|disconnect", re.IGNORECASE)
@@ -79,6 +81,13 @@ def faults(cell, record):
     if cell.is_manual:
         found += wrong_values(record, "cached", CACHE_BOUND_S) + partial_results(record)
     return found
+
+
+def without_redissons_repeats(record):
+    """Leaves out the reads that show a write which Redisson has sent twice. Its first attempt may wait behind another request."""
+    slow = [write for write in record if write.kind in WRITES and write.ended - write.began > RESEND_S]
+    repeated = {(write.key, write.value) for write in slow}
+    return [read for read in record if read.kind in WRITES or (read.key, read.result) not in repeated]
 
 
 def longest_pause(record, end):

@@ -13,7 +13,7 @@ from pathlib import Path
 
 from cells import ALL_LANGUAGES, CACHING, PARTITIONS, WAIT_FOR_THAW
 from deployment import VICTIM
-from judge import CACHE_BOUND_S, WRITES, Operation, verdict
+from judge import CACHE_BOUND_S, WRITES, Operation, verdict, without_redissons_repeats
 from on_redis import OnRedis
 from on_slotcast import OnSlotcast
 from workers import Worker, trusting
@@ -167,7 +167,10 @@ class Play:
             for application in self.applications:
                 await self.audit(application)
         records = {application.cell: application.record for application in self.applications}
-        verdicts = {cell: verdict(cell, records.get(cell, []), began, ended) for cell in cells}
+        # In a partition a shard may be away for seconds, while the node that holds up its requests lives on.
+        repeating = [cell for cell in records if cell.client == "redisson" and self.scenario.event in PARTITIONS]
+        judged = records | {cell: without_redissons_repeats(records[cell]) for cell in repeating}
+        verdicts = {cell: verdict(cell, judged.get(cell, []), began, ended) for cell in cells}
         for cell in cells:
             verdicts[cell]["faults"][:0] = self.faults[cell]
             verdicts[cell]["is_stuck"] = bool(self.faults[cell])

@@ -3,7 +3,7 @@
 import unittest
 
 from cells import Cell
-from judge import CACHE_BOUND_S, Operation, faults, verdict
+from judge import CACHE_BOUND_S, Operation, faults, verdict, without_redissons_repeats
 from report import missed_targets
 
 MANUAL = Cell("jedis", "cluster", "manual")
@@ -55,6 +55,11 @@ class Safety(unittest.TestCase):
         lagging = done(2.5, "get", result="1")
         self.check(OVERWRITTEN, lagging, done(4, "get", result="1"), Cell("redisson", "cluster", "default"))
         self.check(OVERWRITTEN, done(2.5, "get", result="2"), lagging, Cell("redisson", "cluster", "manual"))
+
+    def test_only_a_slow_write_of_redisson_may_return(self):
+        for took, count in ((0.5, 1), (0.8, 0)):
+            record = [*SOUND, Operation("set", "k", "1", 1, 1 + took, True), done(3, "delete"), done(9, "audit", result="1")]
+            self.assertEqual(len(faults(MANUAL, without_redissons_repeats(record))), count)
 
     def test_cache_that_caches_nothing(self):
         self.check([], done(1, "hits", result="5"), done(1, "hits", result="0"))
