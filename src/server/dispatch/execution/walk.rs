@@ -77,14 +77,7 @@ pub fn walk_shards<'a>(
         Ok(followed) => followed,
         Err(refusal) => return client.refuse(refusal),
     };
-    let Some(any) = turn.any_led() else {
-        if let Err(refusal) = router.send_scripts_on(turn, client.session, &[request]) {
-            return client.refuse(refusal);
-        }
-        // A node without replicas answers as an empty master. Tools expect that of a node that belongs to no cluster yet.
-        answer_nowhere(command, request.1, &mut client.reply());
-        return Step::Done;
-    };
+    let Some(any) = turn.any_led() else { return answer_without_shards(turn, client, router, request) };
     let is_shown = |id| {
         if replica {
             view.keeps_copy(id) && !view.serves(id)
@@ -123,5 +116,20 @@ pub fn walk_shards<'a>(
         client.out.truncate(mark);
         return Step::Retry(Obstacle::Lease(shard.clone()));
     }
+    Step::Done
+}
+
+/// A node without replicas answers as an empty master. Tools expect that of a node that belongs to no cluster yet.
+fn answer_without_shards<'a>(
+    turn: &Turn<'a>,
+    client: &mut Requester<'_>,
+    router: &mut Router<'a>,
+    request: Resolved<'_>,
+) -> Step {
+    if let Err(refusal) = router.send_scripts_on(turn, client.session, &[request]) {
+        return client.refuse(refusal);
+    }
+    let (command, args) = request;
+    answer_nowhere(command, args, &mut client.reply());
     Step::Done
 }
