@@ -16,7 +16,7 @@
 //! All of this is about the nodes at home, where there are [regions](crate::regions): one that is elsewhere is to be
 //! without votes like one that is to leave, and has copies that follow instead.
 //!
-//! Who leads what is changed only where copies move: otherwise it is as somebody wants it (CLUSTER FAILOVER). How copies and
+//! Who leads what is changed only where copies move or a node loses its only shard: otherwise it is as somebody wants it (CLUSTER FAILOVER). How copies and
 //! slots get from here to there is not known here.
 
 use std::collections::{BTreeMap, BTreeSet};

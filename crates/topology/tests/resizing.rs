@@ -410,6 +410,34 @@ fn shards_of_unequal_size_stay_as_they_are() {
 }
 
 #[test]
+fn a_removal_spares_what_an_operator_has_arranged() {
+    for leaving in 1..=7 {
+        let formed = Model::formed(7, 0);
+        let others = formed.topology.shards.iter().filter(|(_, shard)| shard.home != id(leaving));
+        for (group, shard) in others {
+            let mut tenant = formed.clone();
+            let range = tenant.topology.slots.ranges_of(*group)[0];
+            let heirs = Vec::from_iter(formed.topology.shards.keys().filter(|other| *other != group));
+            for slot in range.first + 1..=range.last {
+                tenant.topology.slots.assign(slot, *heirs[usize::from(slot - range.first) / 400]);
+            }
+            tenant.remove([leaving]);
+            assert!(tenant.topology.shards.contains_key(group), "node {leaving} ends {group}");
+
+            let mut relieved = formed.clone();
+            let heir = shard.voting().find(|node| ![shard.home, id(leaving)].contains(node)).unwrap();
+            relieved.apply(&Change::Home { shard: *group, id: heir });
+            relieved.apply(&Change::Reshape(Wish { without: vec![id(leaving)], ..Wish::default() }));
+            while let Some(change) = relieved.next() {
+                relieved.perform(&change, &mut Cost::default());
+            }
+            let is_leader = relieved.topology.shards.values().any(|led| led.home == shard.home);
+            assert!(!is_leader, "node {leaving} undoes the failover of {group}");
+        }
+    }
+}
+
+#[test]
 fn nodes_that_miss_a_question_cost_no_keys() {
     for (nodes, zones, percent) in [(6, 0, 80), (12, 3, 73)] {
         let mut model = Model::formed(nodes, zones).filled(percent);

@@ -40,8 +40,10 @@ impl Case<'_> {
             homes.entry(home).and_modify(|count| *count -= 1);
             ending.push(group);
         }
+        // A node that leads nothing has been relieved by an operator, and would inherit the usual shard.
+        let all_lead = self.topology.at_home().all(|id| shards.values().any(|shard| shard.home == id));
         match ending[..] {
-            [usual] if self.shape.shards == 0 && drained.is_none() && self.slots(usual) > 0 => {
+            [usual] if self.shape.shards == 0 && all_lead && drained.is_none() && self.slots(usual) > 0 => {
                 vec![self.cheapest(usual)]
             }
             _ => ending,
@@ -90,6 +92,9 @@ impl Case<'_> {
         let mut shards = Vec::from_iter(&self.topology.shards);
         let is_awaited = |id: NodeId| self.silent.contains(&id) && !self.topology.removed.contains(&id);
         shards.retain(|(_, shard)| !shard.voting().any(is_awaited));
+        // A shard that was left with few slots by hand may hold a large tenant.
+        let half = SLOTS / self.wanted_shards / 2;
+        shards.retain(|(group, _)| self.slots(**group) >= half || self.was_giving(**group));
         shards.sort_by_cached_key(|(group, shard)| {
             (Reverse(shard.voting().map(weight).sum::<usize>()), self.slots(**group))
         });
@@ -102,13 +107,14 @@ impl Case<'_> {
         let mut by_size =
             Vec::from_iter(self.topology.shards.keys().map(|group| (self.slots(*group), *group)));
         by_size.sort_unstable();
-        let was_giving = |group: GroupId| {
-            let last =
-                self.topology.migrations.over.iter().rfind(|over| over.from == group || over.to == group);
-            last.is_some_and(|over| over.from == group && over.is_arranged && over.state == State::Done)
-        };
         let second = by_size.get(1)?.0;
         let small = by_size.into_iter().take_while(|(slots, _)| 2 * slots <= second);
-        small.map(|(_, group)| group).find(|group| was_giving(*group))
+        small.map(|(_, group)| group).find(|group| self.was_giving(*group))
+    }
+
+    /// Whether a shard's last migration was one by which the planner took slots from it.
+    fn was_giving(&self, group: GroupId) -> bool {
+        let last = self.topology.migrations.over.iter().rfind(|over| over.from == group || over.to == group);
+        last.is_some_and(|over| over.from == group && over.is_arranged && over.state == State::Done)
     }
 }

@@ -14,7 +14,7 @@ use crate::capacity::{Capacity, Need, Sizes};
 use crate::division::{Case, LIGHTEST_PERCENT, Resize, placing, shares, split_off};
 use crate::migrations::Wanted;
 use crate::placement::Goal;
-use crate::{Shard, placement};
+use crate::{Shard, Topology, placement};
 
 /// Where room is short, an ending shard's slots are dealt out in so many portions. Each may become a migration.
 const PORTIONS: usize = 128;
@@ -121,7 +121,7 @@ impl Case<'_> {
     }
 
     /// Moves slots out of a shard of a node that lacks room for the end state, such as one with a replica more than others. They go
-    /// only to shards whose nodes have room, so none comes back. A shard that has yet to move gives first: it travels lighter then.
+    /// only to shards whose nodes have room and that have given none, so none comes back. A shard that has yet to move gives first: it travels lighter then.
     fn lighten(&mut self, moves: &Moves) -> Option<Arrangement> {
         if self.shape.shards != 0 || !self.may_move_slots() {
             return None;
@@ -130,12 +130,21 @@ impl Case<'_> {
         let lightest = SLOTS / self.wanted_shards * LIGHTEST_PERCENT / 100;
         let (excess, from) = held.iter().filter(|(id, _)| !self.is_away(**id)).find_map(|(id, shards)| {
             let excess = self.capacity.lossless_excess(*id, shards)?;
-            let able = shards.iter().copied().filter(|shard| self.slots(*shard) > lightest);
+            let able = shards
+                .iter()
+                .copied()
+                .filter(|shard| self.slots(*shard) > lightest && self.bytes(*shard, self.slots(*shard)) > 0);
             Some((excess, able.max_by_key(|shard| (moves.contains_key(shard), self.slots(*shard)))?))
         })?;
         let spare = self.slots(from) - lightest;
         let slots = (1..=spare).find(|slots| *slots == spare || self.bytes(from, *slots) > excess)?;
-        let targets = Vec::from_iter(self.topology.shards.keys().copied());
+        let Topology { shards, migrations, .. } = self.topology;
+        let since_last_ended =
+            migrations.over.iter().rev().take_while(|over| shards.contains_key(&over.from));
+        let givers =
+            BTreeSet::from_iter(since_last_ended.filter(|over| over.is_arranged).map(|over| over.from));
+        let targets =
+            Vec::from_iter(shards.keys().copied().filter(|shard| *shard != from && !givers.contains(shard)));
         let taken = self.by_room(from, slots, &targets, Rooms::new(self, from, &held))?;
         self.dealt(from, taken)
     }
