@@ -28,10 +28,17 @@ impl View {
         self.topology.shards.keys().copied().filter(|shard| self.lacks(*shard) && has_slots(shard)).collect()
     }
 
-    /// Whether most nodes say that they miss this one, as they do behind a firewall that lets only its own calls through.
+    /// Whether most nodes of the primary region say that they miss this one, as they do behind a firewall that lets only its own calls
+    /// through. Those that are cut off themselves say nothing about it.
     pub fn is_unreached(&self) -> bool {
-        let missing = self.bulletins.values().filter(|bulletin| bulletin.missed.contains(&self.me)).count();
-        self.topology.version >= version::BULLETINS && 2 * missing > self.topology.nodes.len()
+        let topology = &self.topology;
+        let missing = self.bulletins.iter().filter(|(id, bulletin)| {
+            bulletin.missed.contains(&self.me)
+                && bulletin.offer != Offer::Nothing
+                && topology.is_at_home(**id)
+        });
+        let at_home = topology.nodes.keys().filter(|id| topology.is_at_home(**id));
+        topology.version >= version::BULLETINS && 2 * missing.count() > at_home.count()
     }
 
     /// Whether a node has given up its clients to the others. After an outage of all nodes none has, as none knows its offer at once.
@@ -168,6 +175,21 @@ mod tests {
         assert_eq!(view.cut_off_nodes(), [].into());
         offer(&mut view, 1, Offer::Nothing);
         assert_eq!(view.cut_off_nodes(), [id(1), id(2)].into());
+    }
+
+    #[test]
+    fn a_node_is_unreached_by_the_word_of_most_primary_nodes_that_serve() {
+        let mut view = view();
+        for node in [2, 3, 4] {
+            assert!(!view.is_unreached());
+            Arc::make_mut(view.bulletins.get_mut(&id(node)).unwrap()).missed.insert(id(1));
+        }
+        assert!(view.is_unreached());
+        let mut with_standby = view.clone();
+        Arc::make_mut(&mut with_standby.topology).nodes.get_mut(&id(4)).unwrap().region = "far".into();
+        assert!(!with_standby.is_unreached());
+        offer(&mut view, 4, Offer::Nothing);
+        assert!(!view.is_unreached());
     }
 
     #[test]
