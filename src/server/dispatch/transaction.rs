@@ -37,6 +37,7 @@ use crate::server::dispatch::queued::{
 use crate::server::dispatch::requester::Requester;
 use crate::server::dispatch::routing::redirects::route_channels;
 use crate::server::dispatch::routing::stale_maps::FLUSH_AFTER_HANDOVER;
+use crate::server::dispatch::routing::stale_maps::is_too_early_for;
 use crate::server::dispatch::run::Block;
 use crate::server::dispatch::scripts::busy::{held_by_script, wait_for_renewal, wait_for_script};
 use crate::server::dispatch::scripts::in_place::{InPlace, Unfinished};
@@ -119,6 +120,26 @@ impl Dispatch<'_> {
         Some(Postponed::new(&Client::shared(self.turn.server, self.client.session), messages))
     }
 
+    /// Answers a transaction that has no data commands, or whose node has no replica and so counts as an empty master.
+    fn execute_without_shards(
+        &mut self,
+        queued: &Queued,
+        data: &[Resolved<'_>],
+        messages: Option<&Postponed>,
+    ) -> Step {
+        if data.iter().any(|(command, _)| is_too_early_for(&self.turn, command)) {
+            return Step::Retry(Obstacle::Rejection);
+        }
+        let mut replies = Vec::new();
+        let mut ends = Vec::new();
+        for (command, args) in data {
+            answer_nowhere(command, *args, &mut Reply::new(&mut replies, self.client.session.proto));
+            ends.push(replies.len());
+        }
+        self.put_together(queued, messages, &replies, Some(&ends), &Times::default());
+        Step::Done
+    }
+
     /// Routes and admits a transaction, and decides where it executes. `Err(Step::Done)` means that it is answered already.
     fn plan(
         &mut self,
@@ -129,14 +150,7 @@ impl Dispatch<'_> {
         let Self { turn, client, router, admission, recorder, .. } = self;
         let routed = router.shard_of_all(turn, client.session, queued, data);
         let (Some(shard), slot) = routed.map_err(|refusal| client.refuse(refusal))? else {
-            let mut replies = Vec::new();
-            let mut ends = Vec::new();
-            for (command, args) in data {
-                answer_nowhere(command, *args, &mut Reply::new(&mut replies, client.session.proto));
-                ends.push(replies.len());
-            }
-            self.put_together(queued, messages, &replies, Some(&ends), &Times::default());
-            return Err(Step::Done);
+            return Err(self.execute_without_shards(queued, data, messages));
         };
         let selections = selected_databases(turn, client.session, queued);
         let admitted = wait_for_script(turn, shard, &slot.map_or(Needs::Nothing, Needs::Slot));
