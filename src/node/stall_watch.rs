@@ -24,6 +24,8 @@ use crate::server::Server;
 const PATIENCE: Duration = Duration::from_secs(5);
 /// The same for one that its disk holds back, which is known not to catch up for now.
 const DISK_PATIENCE: Duration = Duration::from_millis(1500);
+/// A replica that is to go may be closed so soon that it was last seen up to date this long before.
+const HANDOVER: Duration = Duration::from_millis(500);
 /// Between two searches for connections to close, while a replica stays stalled.
 const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
 /// What the channels of keyspace notifications begin with.
@@ -44,6 +46,8 @@ struct Watched {
     replica: Option<Weak<Notify>>,
     /// When it was last as new as its leader's, or this node needed none.
     as_of: Instant,
+    /// When the topology last wanted a replica here. Proposers have left the entries until then to it.
+    wanted: Option<Instant>,
 }
 
 impl StallWatch {
@@ -60,13 +64,16 @@ impl StallWatch {
         let mut has_lost = false;
         for (id, shard) in &view.topology.shards {
             let (replica, is_wanted) = (replicas.get(id), shard.copies.contains_key(&view.me));
-            let watched = self.shards.entry(*id).or_insert(Watched { replica: None, as_of: now });
+            let watched =
+                self.shards.entry(*id).or_insert(Watched { replica: None, as_of: now, wanted: None });
+            watched.wanted = is_wanted.then_some(now).or(watched.wanted);
             let signal = replica.map(|replica| Arc::downgrade(&replica.stalled));
             if let Some(former) = std::mem::replace(&mut watched.replica, signal.clone())
                 && signal.is_none_or(|signal| !signal.ptr_eq(&former))
             {
                 self.retired.push(former);
-                has_lost |= is_wanted;
+                let has_lagged = watched.wanted.is_some_and(|wanted| watched.as_of + HANDOVER < wanted);
+                has_lost |= is_wanted || has_lagged && server.publisher.event_sources.is_relied_on(*id);
             }
             let as_of = replica.map_or((!is_wanted).then_some(now), |replica| as_of(replica, now));
             watched.as_of = watched.as_of.max(as_of.unwrap_or(watched.as_of));

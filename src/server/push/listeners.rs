@@ -32,9 +32,9 @@ impl Announced {
         self.outdated.is_some() || self.topics.covers(topic)
     }
 
-    /// Whether the node's replica of a shard announces the events of the entry at `index`.
+    /// Whether the node's replica of a shard announces the events of the entry at `index`. One that is out of touch may have restarted.
     pub fn announces(&self, shard: GroupId, index: u64) -> bool {
-        self.announcers.get(&shard).is_some_and(|after| index > *after)
+        self.outdated.is_none() && self.announcers.get(&shard).is_some_and(|after| index > *after)
     }
 }
 
@@ -208,6 +208,10 @@ mod tests {
         listeners.consult([Topic::NOTIFICATIONS], at(5));
         assert_eq!(learn(7), []);
         assert_eq!(learn(9), [(Topic::NOTIFICATIONS, at(6))]);
+        let is_left_to_it = || listeners.consult([], begun)[&NODE].announces(GroupId(1), 10);
+        assert!(is_left_to_it());
+        listeners.distrust(NODE, at(7));
+        assert!(!is_left_to_it(), "it may have restarted");
     }
 
     #[test]
