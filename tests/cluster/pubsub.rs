@@ -281,7 +281,7 @@ fn a_new_members_subscriber_gets_a_message_from_a_node_that_does_not_know_the_me
 }
 
 #[test]
-fn a_subscriber_hears_notifications_however_long_its_nodes_new_replica_takes_to_fill() {
+fn a_node_serves_requests_and_notifications_however_long_its_new_replica_takes_to_fill() {
     const BALLAST: &str = "a value that cannot travel";
     let is_open = Arc::new(AtomicBool::new(false));
     let holds = {
@@ -291,13 +291,8 @@ fn a_subscriber_hears_notifications_however_long_its_nodes_new_replica_takes_to_
         }
     };
     let cluster = with_a_watched_spare_node("pubsub-filling", None, holds);
-    // What precedes it fills several messages, from which the replica learns who leads.
-    for value in ["x".repeat(6 << 20), BALLAST.into()] {
-        assert_eq!(
-            connect(cluster.ports[0] + OFFSET).call(["APPEND", "ballast", &value]).get(..9),
-            Some("(integer)")
-        );
-    }
+    assert!(cluster.ask(&["APPEND", "ballast", BALLAST]).starts_with(':'));
+    let mut client = Connection::open(cluster.ports[NODES] + OFFSET);
     let mut subscriber =
         Connection::subscribed(cluster.ports[NODES] + OFFSET, "SUBSCRIBE __keyevent@0__:set");
     let mut hears = |key: &str| {
@@ -309,6 +304,8 @@ fn a_subscriber_hears_notifications_however_long_its_nodes_new_replica_takes_to_
     std::thread::sleep(Duration::from_secs(7));
     assert!(!is_arranged(cluster.ports[0]));
     hears("filling");
+    assert_eq!(client.ask("INCR count"), ":1");
+    assert_eq!(client.ask("EXISTS filling"), ":1");
     is_open.store(true, SeqCst);
     cluster.is_arranged_everywhere();
     hears("filled");

@@ -22,7 +22,13 @@ pub async fn observe(group: Group, view_publisher: Arc<ViewPublisher>, timing: T
         let seen = view.load_full();
         let (term, leader, leads) = {
             let state = state.borrow_and_update();
-            (state.term, living_leader(&state, &seen.topology, group.id()), state.am_leader && state.ready)
+            let leader = living_leader(&state, &seen.topology, group.id());
+            // A new member knows the term long before it knows the leader's node, which comes with its snapshot. Until its log
+            // names it, it must not seem to have lost its leader.
+            let is_new =
+                !state.voters.contains_key(&group.member()) && !state.learners.contains_key(&group.member());
+            let term = if is_new && leader.is_none() { 0 } else { state.term };
+            (term, leader, state.am_leader && state.ready)
         };
         let now = Instant::now();
         let lapsed = lapse.is_over(!leads || lease.is_valid(now), now, timing.election_max);
