@@ -16,6 +16,9 @@ class Failover(Case):
         self.values = {f"{self.key}:{number}": number for number in range(30)}
         self.writer = self.client(cluster.standalone_port(3))
         self.writer.mset(self.values)
+        # A cache that subscribed at a node which has yet to apply this write would hear of it after its fetch, and drop the entries.
+        for node in (1, 2, 3):
+            self.client(cluster.standalone_port(node)).mget(list(self.values))
         self.caches = []
         for self.kind in (NearCache, Blocking):
             balancer = self.entered(Balancer(*map(cluster.standalone_port, (1, 2, 3))))
