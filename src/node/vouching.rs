@@ -8,7 +8,7 @@
 //!
 //! The standalone port's tracking clients hear of the other shards from mirrors, which are kept running here and held to the same bound.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -64,6 +64,8 @@ impl Copy {
 #[derive(Default)]
 pub struct Vouching {
     copies: BTreeMap<GroupId, Copy>,
+    /// The shards that were elsewhere, and have not been up to date here since. No cache relies on a replica of these yet.
+    awaited: BTreeSet<GroupId>,
     /// The shards whose changes the standalone port's tracking clients need from a mirror.
     mirrors: BTreeMap<GroupId, Copy>,
 }
@@ -85,7 +87,12 @@ impl Vouching {
             }
             is_here
         });
-        for (group, shard) in shards.iter() {
+        self.awaited.extend(view.topology.shards.keys().filter(|group| !view.keeps_copy(**group)));
+        self.awaited.retain(|group| {
+            let is_current = shards.get(group).is_some_and(|shard| as_of(shard, now).is_some());
+            !is_current && !self.copies.contains_key(group) && view.topology.shards.contains_key(group)
+        });
+        for (group, shard) in shards.iter().filter(|(group, _)| !self.awaited.contains(group)) {
             let copy = self.copies.entry(*group).or_insert(Copy { as_of: now, told: None });
             let verdict = copy.look(as_of(shard, now), now, bound);
             match verdict {

@@ -293,12 +293,17 @@ fn a_node_serves_requests_and_notifications_however_long_its_new_replica_takes_t
     let cluster = with_a_watched_spare_node("pubsub-filling", None, holds);
     assert!(cluster.ask(&["APPEND", "ballast", BALLAST]).starts_with(':'));
     let mut client = Connection::open(cluster.ports[NODES] + OFFSET);
+    let mut tracker = connect(cluster.ports[NODES]);
+    tracker.ask("HELLO 3");
+    tracker.ask("CLIENT TRACKING ON BCAST PREFIX cached");
     let mut subscriber =
         Connection::subscribed(cluster.ports[NODES] + OFFSET, "SUBSCRIBE __keyevent@0__:set");
     let mut hears = |key: &str| {
         assert_eq!(cluster.ask(&["SET", key, "1"]), "+OK");
         assert_eq!(subscriber.array()[2], key);
     };
+    // The node has only just joined, and its housekeeping has to see it without the replica.
+    std::thread::sleep(Duration::from_secs(1));
     assert_eq!(cluster.ask(&["CLUSTER", "ARRANGE", "COPIES", "4"]), "+OK");
     // Longer than subscribers wait for a replica that has fallen behind.
     std::thread::sleep(Duration::from_secs(7));
@@ -306,6 +311,7 @@ fn a_node_serves_requests_and_notifications_however_long_its_new_replica_takes_t
     hears("filling");
     assert_eq!(client.ask("INCR count"), ":1");
     assert_eq!(client.ask("EXISTS filling"), ":1");
+    assert!(tracker.ask("PING").contains("PONG"), "a replica that has served nothing flushes no cache");
     is_open.store(true, SeqCst);
     cluster.is_arranged_everywhere();
     hears("filled");

@@ -230,6 +230,10 @@ mod tests {
         view.leads = newest_leads(&topology, &known, bulletins[1..].iter());
         assert_eq!(view.leader(*shard), Some(successor));
 
+        let mut filling = view.clone();
+        filling.observed.insert(*shard, SeenLeadership { term: 0, leader: None, serving: false });
+        assert_eq!(filling.master(*shard), Some(successor));
+
         view.observed.insert(*shard, SeenLeadership { term: 2, leader: None, serving: false });
         assert_eq!(
             view.leader(*shard),

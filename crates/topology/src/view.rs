@@ -112,8 +112,9 @@ impl View {
     /// The leader of a shard, though it may be gone: the newest known.
     pub fn master(&self, shard: GroupId) -> Option<NodeId> {
         let published = self.topology.shards.get(&shard)?.leadership;
-        // A replica has to hear its leader itself: its clients' writes are answered when it has applied them.
-        let observed = match self.observed.get(&shard) {
+        // A replica has to hear its leader itself: its clients' writes are answered when it has applied them. A new one has no term
+        // yet, and its node relays.
+        let observed = match self.observed.get(&shard).filter(|seen| seen.term > 0) {
             Some(seen) => seen.leader.map(|node| Leadership { term: seen.term, node }),
             None => self.leads.get(&shard).map(|lead| lead.leadership),
         };

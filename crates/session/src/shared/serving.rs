@@ -142,9 +142,9 @@ impl Context {
                 return Some(Hindrance::NoQuorum(*shard));
             }
             let group = groups.get(shard);
-            // Restarts are paced by this, so a node is first ready when each of its replicas has caught up.
-            let has_started = has_been_ready || group.is_some_and(|group| group.as_of().is_some());
-            let is_excused = may_lack && view.lacks(*shard) && has_started;
+            // Restarts are paced by this, so a node is first ready when each of its replicas has caught up. For later ones it relays.
+            let is_filling = group.is_none_or(|group| group.as_of().is_none());
+            let is_excused = may_lack && if is_filling { has_been_ready } else { view.lacks(*shard) };
             let is_stale = view.keeps_copy(*shard) && !is_excused && !group.is_some_and(is_fresh);
             is_stale.then_some(Hindrance::Stale(*shard))
         })
