@@ -48,6 +48,8 @@ struct Watched {
     as_of: Instant,
     /// When the topology last wanted a replica here. Proposers have left the entries until then to it.
     wanted: Option<Instant>,
+    /// Whether that was at the last look. A replica may go by plan, and a new one come before the next.
+    was_wanted: bool,
 }
 
 impl StallWatch {
@@ -64,17 +66,23 @@ impl StallWatch {
         let mut has_lost = false;
         for (id, shard) in &view.topology.shards {
             let (replica, is_wanted) = (replicas.get(id), shard.copies.contains_key(&view.me));
-            let watched =
-                self.shards.entry(*id).or_insert(Watched { replica: None, as_of: now, wanted: None });
-            watched.wanted = is_wanted.then_some(now).or(watched.wanted);
+            let watched = self.shards.entry(*id).or_insert(Watched {
+                replica: None,
+                as_of: now,
+                wanted: None,
+                was_wanted: false,
+            });
             let signal = replica.map(|replica| Arc::downgrade(&replica.stalled));
             if let Some(former) = std::mem::replace(&mut watched.replica, signal.clone())
                 && signal.is_none_or(|signal| !signal.ptr_eq(&former))
             {
                 self.retired.push(former);
                 let has_lagged = watched.wanted.is_some_and(|wanted| watched.as_of + HANDOVER < wanted);
-                has_lost |= is_wanted || has_lagged && server.publisher.event_sources.is_relied_on(*id);
+                has_lost |= is_wanted && watched.was_wanted
+                    || has_lagged && server.publisher.event_sources.is_relied_on(*id);
             }
+            watched.wanted = is_wanted.then_some(now).or(watched.wanted);
+            watched.was_wanted = is_wanted;
             let as_of = replica.map_or((!is_wanted).then_some(now), |replica| as_of(replica, now));
             watched.as_of = watched.as_of.max(as_of.unwrap_or(watched.as_of));
             let (age, has_failed) =

@@ -185,13 +185,13 @@ fn what_a_script_reads_is_tracked_and_what_it_calls_is_counted() {
 
 #[test]
 fn a_transaction_s_miss_is_announced_also_where_it_is_not_answered() {
-    let (cluster, mut client, port) = one_shard("unanswered", &["--notify-keyspace-scope", "cluster"]);
+    let flags = ["--notify-keyspace-scope", "cluster", "--notify-keyspace-events", "Em$"];
+    let (cluster, mut client, port) = one_shard("unanswered", &flags);
     let follower = cluster.ports.iter().find(|other| **other != port).unwrap();
     // Or the listener could hear of an earlier write.
     assert_eq!(client.ask("SET {a}earlier 1"), "OK");
     cluster.has_equal_copies();
     let mut listener = connect(*follower);
-    assert_eq!(listener.ask("CONFIG SET notify-keyspace-events Em$"), "OK");
     listener.ask("PSUBSCRIBE __keyevent@0__:*");
     for request in ["MULTI", "GET {a}absent", "SET {a}there 1", "EXEC"] {
         client.ask(request);
