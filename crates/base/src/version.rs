@@ -284,6 +284,8 @@ pub const CONFIGURED_SHAPE: u16 = 8;
 pub const SHARED_MIGRATION_LEADERS: u16 = 8;
 /// A node can be asked which of its slots take its memory (`Report::slot_bytes`).
 pub const SLOT_WEIGHTS: u16 = 8;
+/// Databases 1 and up live on the first shard however many there are, and that shard never ends.
+pub const WHOLE_DATABASES: u16 = 8;
 
 // Version 8: Pub/Sub
 

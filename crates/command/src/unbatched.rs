@@ -11,5 +11,5 @@ pub const WAITS: &str = "the requests behind it must wait until other nodes have
 pub const TAKES_POSITION: &str = "it notes how far the writes before it have come";
 /// KEYS.
 pub const WALKS_ALL: &str = "it would hold up the shard's writes while it walks all keys";
-/// The reason of every data command without keys, unless one shard has all keys and the client is at the standalone port.
+/// The reason of every data command without keys, unless one shard has all of its database and the client is at the standalone port.
 pub const SPANS_SHARDS: &str = "it names no key, and so no one shard";

@@ -101,10 +101,10 @@ impl Context {
         self.cluster.as_ref().map(|cluster| cluster.load_full())
     }
 
-    /// The time by which the keys of a slot expire.
-    pub fn time_of(&self, slot: u16) -> Millis {
+    /// The time by which a database's keys of a slot expire.
+    pub fn time_of(&self, database: u32, slot: u16) -> Millis {
         let of_log =
-            |view: Arc<View>| self.groups.load().get(&view.topology.slots.owner(slot)?)?.clock()?.now();
+            |view: Arc<View>| self.groups.load().get(&view.topology.owner(database, slot)?)?.clock()?.now();
         self.view().and_then(of_log).map_or_else(|| self.clock.machine(), |time| time.millis())
     }
 
@@ -173,7 +173,7 @@ impl Context {
 
     /// The largest keys that have been found in them.
     pub fn large_keys(&self) -> Survey {
-        self.samples.large.survey(&self.led_keyspaces(), |slot| self.time_of(slot))
+        self.samples.large.survey(&self.led_keyspaces(), |database, slot| self.time_of(database, slot))
     }
 
     /// A single node's append-only log, if `appendonly` asks for one.

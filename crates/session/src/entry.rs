@@ -61,10 +61,10 @@ impl Entry {
         self.session.map(|run| if is_hidden { refused } else { run })
     }
 
-    /// Why its requests end a write batch. `is_undivided`: one shard has all keys, and the client is at the standalone port.
+    /// Why its requests end a write batch. `is_whole`: one shard has all of the selected database, and the client is at the standalone port.
     #[inline]
-    pub fn why_unbatched(&self, is_undivided: bool) -> Option<&'static str> {
-        let spans_shards = self.command.keys.is_empty() && self.session.is_none() && !is_undivided;
+    pub fn why_unbatched(&self, is_whole: bool) -> Option<&'static str> {
+        let spans_shards = self.command.keys.is_empty() && self.session.is_none() && !is_whole;
         self.unbatched.or(spans_shards.then_some(SPANS_SHARDS))
     }
 

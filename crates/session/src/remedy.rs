@@ -6,6 +6,9 @@ use slotcast_topology::PortKind;
 
 use crate::context::Context;
 
+const NUMBERED: &str = "This needs all keys in one shard: use a numbered database (SELECT 1, or /1 at the end of the URL), \
+    or merge the shards with CLUSTER ARRANGE SHARDS 1";
+/// Until an upgrade has brought numbered databases to several shards.
 const MERGE: &str =
     "This needs a cluster of one shard: CLUSTER ARRANGE SHARDS 1 merges the shards and keeps the keys";
 const MERGING: &str = "CLUSTER ARRANGE SHARDS 1 is still merging the shards: try again when CLUSTER ARRANGE lists no more steps";
@@ -20,6 +23,11 @@ pub fn with_remedy(error: CommandError, context: &Context, port: PortKind) -> Co
     if !is_merging && view.topology.undivided().is_some() {
         return error;
     }
-    let (words, remedy) = (error.0.trim_end_matches('.'), if is_merging { MERGING } else { MERGE });
+    let remedy = match view.topology.separates_databases() {
+        _ if is_merging => MERGING,
+        true => NUMBERED,
+        false => MERGE,
+    };
+    let words = error.0.trim_end_matches('.');
     CommandError(format!("{words}. {remedy}").into())
 }

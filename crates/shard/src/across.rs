@@ -7,12 +7,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use slotcast_base::version;
 use slotcast_command::execute::{execute_across, note_misses};
 use slotcast_command::keys::databases::named;
 use slotcast_command::needs::{needs, union_of};
 use slotcast_command::reply_limit::share_limit;
 use slotcast_command::script::run::Setting;
-use slotcast_command::spec::{Command, Run};
+use slotcast_command::spec::{Beside, Command, Run};
 use slotcast_keyspace::databases::Databases;
 use slotcast_keyspace::locked::{Execution, Locked, Needs};
 use slotcast_keyspace::memory::slot::KeyVersion;
@@ -32,6 +33,14 @@ pub struct Placed<'a> {
     pub request: Resolved<'a>,
     /// Their numbers, each once.
     pub databases: Vec<u32>,
+}
+
+impl Placed<'_> {
+    /// Whether it may use keys of database 0. Scripts and functions belong to no database.
+    pub(crate) fn uses_database_zero(&self) -> bool {
+        let (command, _) = self.request;
+        self.databases.contains(&0) && (command.group != "scripting" || command.runs_scripts())
+    }
 }
 
 impl Shard {
@@ -75,10 +84,17 @@ impl Shard {
         }
     }
 
+    /// Whether this, the first database, lets an entry with these rules use a slot of `database`. Only database 0's slots move.
+    #[inline]
+    pub(crate) fn serves(&self, database: u32, slot: u16, rules: u16) -> bool {
+        self.ownership.serves(slot) || database > 0 && rules >= version::WHOLE_DATABASES
+    }
+
     /// Whether a request of the log comes to other databases than its own, where so many can be named.
     #[inline]
     pub(crate) fn reaches_others(self: &Arc<Self>, command: &Command, count: u32) -> bool {
-        matches!(command.run, Run::Across(..)) && (count > 1 || self.filled().any(|number| number > 0))
+        let Run::Across(beside, _) = command.run else { return false };
+        count > 1 || matches!(beside, Beside::All) && self.filled().any(|number| number > 0)
     }
 
     /// The databases that hold keys. Unlike those that were used, they are the same on every replica.

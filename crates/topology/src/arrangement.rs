@@ -54,7 +54,7 @@ pub struct Arrangement {
     pub since: u64,
     /// Shards with another place, and new ones.
     pub shards: BTreeMap<GroupId, Placement>,
-    /// Shards that end; they have no slots.
+    /// Shards that end; they have no slots, and none is [pinned](Topology::pinned).
     pub ended: BTreeSet<GroupId>,
     /// Slots that are to go to other shards.
     pub slots: Vec<Wanted>,
@@ -102,8 +102,10 @@ impl Topology {
                 && place.copies.is_disjoint(&place.following)
                 && all.all(|id| self.nodes.contains_key(id))
         };
-        let has_slots = |shard: &GroupId| self.slots.ranges().iter().any(|range| range.shard == *shard);
-        if *since != self.epoch || !shards.values().all(is_known) || ended.iter().any(has_slots) {
+        let must_stay = |shard: &GroupId| {
+            self.pinned() == Some(*shard) || self.slots.ranges().iter().any(|range| range.shard == *shard)
+        };
+        if *since != self.epoch || !shards.values().all(is_known) || ended.iter().any(must_stay) {
             return false;
         }
         shards.iter().for_each(|(group, place)| self.place(index, *group, place));

@@ -273,7 +273,9 @@ impl Topology {
         if changed {
             self.epoch = self.epoch_at(index);
             let understood = self.nodes.values().map(|node| node.version).min();
-            self.version = self.version.max(understood.unwrap_or(FIRST));
+            let earlier = self.version;
+            self.version = earlier.max(understood.unwrap_or(FIRST));
+            self.follow_older_merge(earlier);
         }
     }
 

@@ -15,6 +15,7 @@ pub mod bulletin;
 pub mod capacity;
 pub mod change;
 pub mod copies;
+mod databases;
 mod division;
 pub mod formation;
 pub mod gathering;
@@ -100,6 +101,9 @@ pub struct Topology {
     /// Which numbers of `shape` no operator has chosen. Recorded since [`version::CONFIGURED_SHAPE`].
     #[serde(default, skip_serializing_if = "Configured::is_none")]
     pub configured: Configured,
+    /// A merge from before [`version::WHOLE_DATABASES`] is unfinished, and may yet end the first shard.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_older_merge: bool,
 }
 
 /// How a cluster is to be divided.
@@ -222,13 +226,6 @@ pub struct PortKind {
 /// Nodes of versions without TLS leave it out, and read what they know.
 fn is_zero(port: &u16) -> bool {
     *port == 0
-}
-
-impl Topology {
-    /// The only shard, while there is no other: then any keys can be used together, and there are several databases.
-    pub fn undivided(&self) -> Option<GroupId> {
-        self.shards.keys().next().copied().filter(|_| self.shards.len() == 1)
-    }
 }
 
 impl Node {

@@ -108,7 +108,8 @@ impl<'a> EarlyFills<'a> {
         let needs_apply = client.session.stamped || client.session.tracking.on;
         let relies_on_lease = !client.session.linearizable && !turn.confirmed.has(shard.id);
         let view = turn.view.as_ref()?;
-        let stays = view.serves(shard.id) && view.topology.migrations.of(slot).is_none();
+        let stays = view.serves(shard.id)
+            && (shard.keyspace.number > 0 || view.topology.migrations.of(slot).is_none());
         if !is_evictable || needs_apply || !relies_on_lease || !stays || args.len() > MAX_WORDS {
             return None;
         }
@@ -132,6 +133,7 @@ fn find_unseen(
     slot: Option<u16>,
 ) -> Option<Unsettled> {
     let command = entry.command;
+    let database = session.database;
     let mut found = Unsettled::new();
     match (entry.session, entry.name) {
         // The request is only queued.
@@ -139,19 +141,22 @@ fn find_unseen(
         // A write executes in the log, behind the fills. A blocking one looks at its keys first.
         (None, _) if command.may_change(args) && !command.flags.has(Flags::BLOCKING) => return None,
         (None, _) | (_, "watch") => match slot.zip(only_key(command)) {
-            Some((slot, position)) => fills_of_key(turn, slot, args.at(position), &mut found),
-            None => fills_of_request(turn, command, args, &mut found),
+            Some((slot, position)) => fills_of_key(turn, database, slot, args.at(position), &mut found),
+            None => fills_of_request(turn, database, command, args, &mut found),
         },
         (_, "exec") => {
             for watched in session.transaction.watched() {
-                fills_of_key(turn, slot_of(&watched.key), &watched.key, &mut found);
+                fills_of_key(turn, watched.database, slot_of(&watched.key), &watched.key, &mut found);
             }
             for args in session.transaction.requests() {
                 match entry_of(args) {
                     Ok(Entry { session: None, command, .. }) => {
-                        fills_of_request(turn, command, args, &mut found)
+                        fills_of_request(turn, database, command, args, &mut found)
                     }
-                    Ok(entry) if reads_keys(entry.name) => fills_of_node(turn, &mut found),
+                    // The requests behind a SELECT may be for another shard.
+                    Ok(entry) if reads_keys(entry.name) || entry.name == "select" => {
+                        fills_of_node(turn, &mut found)
+                    }
                     _ => {}
                 }
             }
@@ -164,17 +169,23 @@ fn find_unseen(
     found.iter().any(|(shard, _)| view.serves(shard.id)).then_some(found)
 }
 
-fn fills_of_request(turn: &Turn<'_>, command: &Command, args: Args<'_>, found: &mut Unsettled) {
+fn fills_of_request(
+    turn: &Turn<'_>,
+    database: u32,
+    command: &Command,
+    args: Args<'_>,
+    found: &mut Unsettled,
+) {
     if let Some(keys) = named_keys(command, args) {
         for key in keys {
-            fills_of_key(turn, slot_of(key), key, found);
+            fills_of_key(turn, database, slot_of(key), key, found);
         }
         return;
     }
     match needs(command, args).map(Needs::closed) {
         // A script that leaves its slot begins again, and then waits for the other shards.
         Ok(Needs::Slot(slot)) => {
-            if let Some(shard) = replica_of(turn, slot) {
+            if let Some(shard) = replica_of(turn, database, slot) {
                 add(found, shard, shard.fills.unsettled());
             }
         }
@@ -185,8 +196,8 @@ fn fills_of_request(turn: &Turn<'_>, command: &Command, args: Args<'_>, found: &
 }
 
 #[inline]
-fn fills_of_key(turn: &Turn<'_>, slot: u16, key: &[u8], found: &mut Unsettled) {
-    if let Some(shard) = replica_of(turn, slot) {
+fn fills_of_key(turn: &Turn<'_>, database: u32, slot: u16, key: &[u8], found: &mut Unsettled) {
+    if let Some(shard) = replica_of(turn, database, slot) {
         add(found, shard, shard.fills.unsettled_for(key));
     }
 }
@@ -198,8 +209,8 @@ fn fills_of_node(turn: &Turn<'_>, found: &mut Unsettled) {
 }
 
 #[inline]
-fn replica_of<'a>(turn: &Turn<'a>, slot: u16) -> Option<&'a Arc<Shard>> {
-    turn.shards.get(&turn.owner(slot)?)
+fn replica_of<'a>(turn: &Turn<'a>, database: u32, slot: u16) -> Option<&'a Arc<Shard>> {
+    turn.shards.get(&turn.owner(database, slot)?)
 }
 
 /// The session commands that look at keys, besides WATCH and EXEC. Statistics are not among them: monitoring must not wait for a log.

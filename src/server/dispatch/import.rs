@@ -25,7 +25,7 @@ pub fn route_import<'a>(
 ) -> Result<&'a Arc<Shard>, Refusal> {
     let slot = slot(args.at(2))?;
     let action = Action::parse(command, args)?;
-    let shard = router.shard_for_write(turn, session, slot)?;
+    let shard = router.shard_for_write(turn, session, 0, slot)?;
     if turn.is_too_new(session, command, args) {
         return Err(CommandError::too_new("import").into());
     }

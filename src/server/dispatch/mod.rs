@@ -342,8 +342,10 @@ impl<'a> Dispatch<'a> {
     /// Whether a request would wait for other nodes by itself, which a write behind it can spare it: a message, or a follower's read.
     pub fn may_precede_write(&self, entry: &Entry) -> bool {
         let session = &*self.client.session;
-        let Some(only) =
-            self.turn.undivided().filter(|_| session.is_undisturbed() && session.login.is_authenticated())
+        let Some(only) = self
+            .turn
+            .whole(session.database)
+            .filter(|_| session.is_undisturbed() && session.login.is_authenticated())
         else {
             return false;
         };
@@ -516,7 +518,7 @@ impl<'a> Dispatch<'a> {
             );
         }
         if self.turn.is_standalone()
-            && let Some(afar) = fan_out(&self.turn, entry.command, args)
+            && let Some(afar) = fan_out(&self.turn, self.client.session.database, entry.command, args)
         {
             return Some(Step::Wait(Task::Afar(afar)));
         }
@@ -552,7 +554,8 @@ impl<'a> Dispatch<'a> {
     ) -> Option<Step> {
         let Self { turn, client, router, admission, scripts, executor, .. } = self;
         let slot = if let Needs::Slot(slot) = needs { Some(*slot) } else { None };
-        let scripted = Scripted { requests: &[request], watched: None, slot };
+        let scripted =
+            Scripted { requests: &[request], watched: None, slot, database: client.session.database };
         let shard = shard.or_else(|| turn.any_led())?;
         let is_replicated =
             turn.view.is_some() && request.0.is_write() && (slot.is_some() || turn.runs_scripts_once());
@@ -629,14 +632,18 @@ impl<'a> Dispatch<'a> {
         &self.recorder
     }
 
-    /// [`Router::holder`], with its error written as the reply.
+    /// [`Router::holder`] for database 0, with its error written as the reply.
     pub fn holder(&mut self, id: GroupId) -> Result<&'a Arc<Shard>, Step> {
-        self.router.holder(&self.turn, self.client.session, id).map_err(|refusal| self.client.refuse(refusal))
+        self.router
+            .holder(&self.turn, self.client.session, 0, id)
+            .map_err(|refusal| self.client.refuse(refusal))
     }
 
-    /// The [holder](Dispatch::holder) of the shard that owns a slot.
+    /// The same for [`Router::holder_of`].
     pub fn holder_of(&mut self, slot: u16) -> Result<&'a Arc<Shard>, Step> {
-        self.holder(self.turn.owner(slot).ok_or(Step::PARK)?)
+        self.router
+            .holder_of(&self.turn, self.client.session, slot)
+            .map_err(|refusal| self.client.refuse(refusal))
     }
 
     /// The stand-in of the shard that owns a slot, if the standalone port relays its reads.

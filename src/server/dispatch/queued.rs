@@ -57,8 +57,7 @@ impl Routed<'_> {
             put_transaction(watched.iter().copied(), requests.into_iter(), &mut units);
             return Ok(units);
         };
-        let marker =
-            |database| Selection { database, count: turn.server.context.config.startup.databases }.marker();
+        let marker = |database| Selection { database, count: turn.databases() }.marker();
         let watched = queued
             .watched
             .iter()
@@ -82,15 +81,33 @@ pub fn check_rights_again(context: &Context, session: &Session, queued: &mut Que
 }
 
 /// The database of each data request of a transaction, where that may be about other databases than the selected one: SELECT
-/// counts for those behind it.
-pub fn selected_databases(turn: &Turn<'_>, session: &Session, queued: &Queued) -> Option<Vec<u32>> {
+/// counts for those behind it. `shard` is where the transaction was routed.
+pub fn selected_databases(
+    turn: &Turn<'_>,
+    session: &Session,
+    queued: &Queued,
+    shard: &Shard,
+) -> Option<Vec<u32>> {
+    let routed = shard.keyspace.number;
+    if turn.view.is_some() && turn.whole(routed).is_none() {
+        return None;
+    }
     let elsewhere = |database: u32| database != session.database;
     let reaches = |entry: &Entry| entry.name == "select" || matches!(entry.command.run, Run::Across(..));
     let is_needed =
         queued.watched.iter().any(|watched| elsewhere(watched.database)) || entries(queued).any(reaches);
-    if turn.view.is_some() && turn.undivided().is_none() || !is_needed {
-        return None;
+    let mut selections = is_needed.then(|| selections(turn, session, queued))?;
+    if turn.is_divided() {
+        // That is a SWAPDB of two numbered databases, which has to keep out of database 0.
+        for database in selections.iter_mut().filter(|database| **database == 0) {
+            *database = routed;
+        }
     }
+    Some(selections)
+}
+
+/// The database that is selected at each data request of a transaction.
+pub fn selections(turn: &Turn<'_>, session: &Session, queued: &Queued) -> Vec<u32> {
     let mut database = session.database;
     let mut placed = Vec::new();
     let requests = entries(queued).zip(&queued.requests).enumerate();
@@ -102,7 +119,7 @@ pub fn selected_databases(turn: &Turn<'_>, session: &Session, queued: &Queued) -
             database = selected(session.port, &turn.server.context, args).unwrap_or(database);
         }
     }
-    Some(placed)
+    placed
 }
 
 /// Whether a transaction for one shard also walks the keys of other shards that this node leads. It then runs as a script does.

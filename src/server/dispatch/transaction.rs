@@ -11,6 +11,7 @@ use slotcast_command::needs::needs;
 use slotcast_command::script::run::Memory;
 use slotcast_command::spec::Flags;
 use slotcast_keyspace::locked::Needs;
+use slotcast_session::commands::connection::selected;
 use slotcast_session::entry::Entry;
 use slotcast_session::sampling::pace;
 use slotcast_session::state::tracking::Scope;
@@ -60,9 +61,10 @@ impl Dispatch<'_> {
         if command.flags.has(Flags::NO_MULTI) {
             return client.reject(args, &CommandError::text("ERR Command not allowed inside a transaction"));
         }
+        let database = client.session.transaction.selected.unwrap_or(client.session.database);
         let routed = route_channels(turn, client.session, command, args).and_then(|()| match entry.session {
             Some(_) => Ok(None),
-            None => Ok(router.target(turn, client.session, command, args, None)?.0),
+            None => Ok(router.target_in(turn, client.session, database, (command, args), None)?.0),
         });
         let admitted = match routed {
             Ok(Some(shard)) => {
@@ -84,6 +86,11 @@ impl Dispatch<'_> {
         match client.session.transaction.queue(args, limit) {
             Ok(()) => client.reply().simple("QUEUED"),
             Err(error) => return client.error(&error),
+        }
+        if entry.name == "select"
+            && let Ok(database) = selected(client.session.port, &turn.server.context, args)
+        {
+            client.session.transaction.selected = Some(database);
         }
         Step::Done
     }
@@ -152,15 +159,16 @@ impl Dispatch<'_> {
         let (Some(shard), slot) = routed.map_err(|refusal| client.refuse(refusal))? else {
             return Err(self.execute_without_shards(queued, data, messages));
         };
-        let selections = selected_databases(turn, client.session, queued);
+        let selections = selected_databases(turn, client.session, queued, shard);
         let admitted = wait_for_script(turn, shard, &slot.map_or(Needs::Nothing, Needs::Slot));
         let admitted = admitted.and_then(|()| {
             admission.admit(turn, client.session, shard, data, selections.as_deref(), Position::First)
         });
         admitted.map_err(|refusal| client.refuse_exec(refusal))?;
         let watched = Vec::from_iter(queued.watched.iter().map(|watched| (&*watched.key, watched.stamp)));
+        let slot = slot.filter(|_| turn.view.is_some());
         let scripted =
-            Scripted { requests: data, watched: Some(&watched), slot: slot.filter(|_| turn.view.is_some()) };
+            Scripted { requests: data, watched: Some(&watched), slot, database: shard.keyspace.number };
         let has_scripts = data.iter().any(|(command, _)| command.runs_scripts());
         if has_scripts && watched.is_empty() && selections.is_none() {
             // The requests are sure to execute now, and MONITOR is to show them before their scripts' calls.

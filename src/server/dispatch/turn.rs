@@ -53,9 +53,11 @@ impl<'a> Turn<'a> {
         self.stand_ins.is_some()
     }
 
-    /// The shard that has all keys, if there is one and the client is at the standalone port.
-    pub fn undivided(&self) -> Option<GroupId> {
-        self.view.as_ref().filter(|_| self.is_standalone())?.topology.undivided()
+    /// The shard that has all of a database, if there is one and the client is at the standalone port. Any keys of such a database
+    /// can be used together.
+    #[inline]
+    pub fn whole(&self, database: u32) -> Option<GroupId> {
+        self.view.as_ref().filter(|_| self.is_standalone())?.topology.whole(database)
     }
 
     /// Whether the cluster has several shards.
@@ -63,10 +65,15 @@ impl<'a> Turn<'a> {
         self.view.as_ref().is_some_and(|view| view.topology.shards.len() > 1)
     }
 
-    /// The shard that owns a slot, in a cluster.
+    /// The shard that has a database's keys of a slot, in a cluster.
     #[inline]
-    pub fn owner(&self, slot: u16) -> Option<GroupId> {
-        self.view.as_ref()?.topology.slots.owner(slot)
+    pub fn owner(&self, database: u32, slot: u16) -> Option<GroupId> {
+        self.view.as_ref()?.topology.owner(database, slot)
+    }
+
+    /// How many databases this node offers.
+    pub fn databases(&self) -> u32 {
+        self.server.context.config.startup.databases
     }
 
     /// A shard that this node leads, or any if it leads none.

@@ -24,7 +24,7 @@ use crate::server::dispatch::step::Refusal;
 use crate::server::forwarded::limits::{MAX_JOINED, patience};
 use crate::server::forwarded::readers::in_turn;
 use crate::server::forwarded::writes::{as_reply, examine};
-use crate::server::script::attendant::{Attendant, bytes_of, has_gone};
+use crate::server::script::attendant::{Attendant, Movable, bytes_of};
 use crate::server::wait::pending::UNCERTAIN;
 
 /// The outcome of a query, which is all that `message` holds.
@@ -104,7 +104,7 @@ async fn execute(
     let forwarded = Some((tag, shard.clone()));
     let asker = Asker { tracking: tag.is_tracked, no_touch, ..Asker::default() };
     let attendant = Attendant { server: server.clone(), asker, proto, leads: true, forwarded };
-    let slot = first.slot;
+    let movable = Movable::of(&first);
     let left = Vec::from_iter(jobs.iter().map(|job| (job.for_sender.clone(), job.watched.is_some())));
     // Taken before: what is read may be newer, never older.
     let (lineage, before, mut stamp) = (shard.history.lineage(), shard.history.applied(), Vec::new());
@@ -112,9 +112,7 @@ async fn execute(
         // As for a relayed script that writes.
         stamp = shard.stamp_of(before, 0);
     }
-    // With several shards, the leader of another may know the text.
-    let has_texts =
-        |job: &Job| job.databases.is_some() || job.unknown_texts(&shard.keyspace.scripts).next().is_none();
+    let has_texts = |job: &Job| !job.may_lack_texts(&shard.keyspace.scripts);
     let steps =
         Vec::from_iter(jobs.into_iter().take_while(has_texts).map(|job| PieceStep::Script(Box::new(job))));
     let rehearsed = match steps.is_empty() {
@@ -132,7 +130,7 @@ async fn execute(
     };
     // Its condition's entry was not confirmed. It has written nothing, so it can be sent again.
     let bytes = bytes.filter(|bytes| *bytes != bytes_of(&CommandError::text(UNCERTAIN)));
-    let has_gone = has_gone(&shard, slot);
+    let has_gone = movable.has_gone(&shard);
     let span = Span { lineage, first: before, last: shard.history.applied() };
     let mut answers = Vec::from_iter(
         left.into_iter().map_while(|(left, is_transaction)| Some((left?.lock().take()?, is_transaction))),

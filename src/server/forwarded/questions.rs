@@ -233,7 +233,7 @@ fn watched_version(
     );
     server.forwarded_watches.lock().begin(shard, &locked, key, Instant::now());
     drop(locked);
-    if first.ownership.serves(slot) { Outcome::of(0, &version) } else { Outcome::Gone }.bytes()
+    if shard.ownership.serves(slot) { Outcome::of(0, &version) } else { Outcome::Gone }.bytes()
 }
 
 /// Probes an errand's locks, whether or not the loop has stalled: their holder may be another worker.

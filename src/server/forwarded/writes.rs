@@ -404,7 +404,8 @@ fn job(remote: &mut Remote<'_>, shard: &Shard, script: &Script<'_>) -> Result<Pi
     }
     let requests =
         Vec::from_iter(parsed.iter().map(|(command, request, encoded)| (*command, request.args(encoded))));
-    let scripted = Scripted { requests: &requests, watched: script.watched.as_deref(), slot: script.slot };
+    let scripted =
+        Scripted { requests: &requests, watched: script.watched.as_deref(), slot: script.slot, database: 0 };
     let Remote { turn, session, admission, scripts } = remote;
     let memory = admission
         .script_memory(turn, session, shard, &requests)

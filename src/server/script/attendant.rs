@@ -112,9 +112,22 @@ pub fn failed(tag: Tag, error: Option<&CommandError>) -> (Vec<PieceStep>, Vec<u8
     ([PieceStep::Tagged(tag)].into_iter().chain(error.map(|_| PieceStep::Logged)).collect(), units)
 }
 
-/// Whether a job that has not run may have been sent to a shard which no longer has its keys.
-pub fn has_gone(shard: &Shard, slot: Option<u16>) -> bool {
-    shard.ownership.is_partial() && slot.is_none_or(|slot| !shard.ownership.serves(slot))
+/// What a job needs of the slots that may leave its shard.
+#[derive(Clone, Copy)]
+pub struct Movable {
+    slot: Option<u16>,
+    is_numbered: bool,
+}
+
+impl Movable {
+    pub fn of(job: &Job) -> Self {
+        Self { slot: job.slot, is_numbered: job.is_numbered() }
+    }
+
+    /// Whether the job, which has not run, may have been sent to a shard which no longer has its keys.
+    pub fn has_gone(self, Shard { ownership, .. }: &Shard) -> bool {
+        !self.is_numbered && ownership.is_partial() && self.slot.is_none_or(|slot| !ownership.serves(slot))
+    }
 }
 
 /// An error as a reply.
@@ -130,14 +143,14 @@ type Written = Vec<(GroupId, u64)>;
 impl Attendant {
     /// Runs a job to its end; its replies. `None`: nothing was done, and it has to be routed again.
     pub async fn attend_to(&self, job: Job) -> Option<(Replies, Written)> {
-        let slot = job.slot;
+        let movable = Movable::of(&job);
         let ended = self.run(job).await;
         let Some((tag, shard)) = self.answered_by_log() else {
             return Some(ended?.unwrap_or_else(|error| ((bytes_of(&error), None), Vec::new())));
         };
         let (steps, units) = match &ended {
             Some(Err(error)) => failed(*tag, Some(error)),
-            None if has_gone(shard, slot) => failed(*tag, None),
+            None if movable.has_gone(shard) => failed(*tag, None),
             _ => return None,
         };
         self.submit(shard, steps, units).await;

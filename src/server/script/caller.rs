@@ -257,6 +257,11 @@ impl<N: Borrow<Server>, S: Borrow<Session>> Caller for Client<N, S> {
         self.server.borrow().context.config.startup.databases
     }
 
+    fn separates_databases(&self) -> bool {
+        self.session.borrow().port.standalone
+            && self.server.borrow().context.view().is_some_and(|view| view.topology.separates_databases())
+    }
+
     fn is_permitted(&self, args: Args<'_>) -> Result<bool, CommandError> {
         let rewritten = self.rewritten(args);
         let args = rewritten.as_ref().map_or(args, OwnedArgs::as_args);
@@ -303,9 +308,9 @@ impl<N: Borrow<Server>, S: Borrow<Session>> Caller for Client<N, S> {
         used_bytes(self.server.borrow())
     }
 
-    fn can_allocate(&self, slot: u16, allocation: Allocation) -> bool {
+    fn can_allocate(&self, database: u32, slot: u16, allocation: Allocation) -> bool {
         let server = self.server.borrow();
-        let owner = server.context.view().and_then(|view| view.topology.slots.owner(slot));
+        let owner = server.context.view().and_then(|view| view.topology.owner(database, slot));
         server.fit(owner.unwrap_or(SINGLE), allocation) < Fit::Outdated
     }
 

@@ -27,6 +27,17 @@ use crate::server::script::attendant::bytes_of;
 use crate::server::wait::frames::{elements, is_null, number};
 use crate::server::wait::pending::{Deferred, UNCERTAIN};
 
+/// The shards that a request is for.
+#[derive(Clone, Copy)]
+enum Meant {
+    /// The one with the range of slots that this one is in.
+    RangeOf(u16),
+    /// Those that have slots.
+    WithSlots,
+    /// Those, and the first: it has the numbered databases even without a slot.
+    InUse,
+}
+
 impl Connection {
     /// Sees the first request of the input through.
     pub(super) async fn afar(&mut self, afar: &mut Afar) -> Deferred {
@@ -42,22 +53,21 @@ impl Connection {
         ended.map(|reply| self.send_later(reply)).err().unwrap_or(Deferred::Answered)
     }
 
-    /// What takes the requests of each shard that has slots, and the ranges of those.
+    /// What takes the requests of each shard that is meant, and the ranges of its slots that are.
     #[allow(clippy::type_complexity)]
-    fn holders(
-        &mut self,
-        of_slots: impl Fn(u16, u16) -> bool,
-    ) -> Result<Vec<(Arc<Shard>, Vec<(u16, u16)>)>, Deferred> {
+    fn holders(&mut self, meant: Meant) -> Result<Vec<(Arc<Shard>, Vec<(u16, u16)>)>, Deferred> {
         let found = self.dispatching(|dispatch| {
             let mut ranges = BTreeMap::<GroupId, Vec<_>>::new();
             for range in dispatch.turn.view.iter().flat_map(|view| view.topology.slots.ranges()) {
-                ranges
-                    .entry(range.shard)
-                    .or_default()
-                    .extend(Some((range.first, range.last)).filter(|(first, last)| of_slots(*first, *last)));
+                if !matches!(meant, Meant::RangeOf(slot) if !(range.first..=range.last).contains(&slot)) {
+                    ranges.entry(range.shard).or_default().push((range.first, range.last));
+                }
             }
-            let wanted = ranges.into_iter().filter(|(_, ranges)| !ranges.is_empty());
-            wanted
+            if let (Meant::InUse, Some(first)) = (meant, dispatch.turn.whole(1)) {
+                ranges.entry(first).or_default();
+            }
+            ranges
+                .into_iter()
                 .map(|(id, ranges)| Ok((dispatch.holder(id)?.clone(), ranges)))
                 .collect::<Result<Vec<_>, Step>>()
         });
@@ -68,14 +78,17 @@ impl Connection {
         }
     }
 
-    /// KEYS, DBSIZE, RANDOMKEY, SCRIPT EXISTS and SHOW over all shards; SCAN over the range of slots that its cursor is in.
+    /// KEYS, DBSIZE, RANDOMKEY in database 0, SCRIPT EXISTS and SHOW over all shards; SCAN over the range of slots that its cursor is in.
     async fn walk(&mut self, request: &OwnedArgs) -> Result<Vec<u8>, Deferred> {
         let (args, proto) = (request.as_args(), self.session.proto);
         let name = args.name().to_ascii_lowercase();
         let cursor = (name == b"scan")
             .then(|| str::from_utf8(args.at(1)).ok().and_then(|text| text.parse().ok()).unwrap_or(0));
-        let slot = cursor.map(|cursor| slot_of_cursor(cursor).min(SLOTS - 1) as u16);
-        let holders = self.holders(|first, last| slot.is_none_or(|slot| (first..=last).contains(&slot)))?;
+        let holders = self.holders(match cursor {
+            Some(cursor) => Meant::RangeOf(slot_of_cursor(cursor).min(SLOTS - 1) as u16),
+            None if name == b"script" => Meant::InUse,
+            None => Meant::WithSlots,
+        })?;
         let ask = |(shard, slots): &(Arc<Shard>, Vec<_>)| {
             shard.outbound.ask(&Errand::Read {
                 is_stamped: false,
@@ -130,7 +143,7 @@ impl Connection {
 
     /// FLUSHALL, SCRIPT LOAD and their kin.
     async fn sweep(&mut self, request: &OwnedArgs) -> Result<Vec<u8>, Deferred> {
-        let mut holders = self.holders(|_, _| true)?;
+        let mut holders = self.holders(Meant::InUse)?;
         let (mut done, mut first) = (Vec::new(), None);
         loop {
             let ask = |(shard, _): &(Arc<Shard>, _)| {
@@ -161,7 +174,7 @@ impl Connection {
                 if !self.park().await || self.close_if_abandoned() {
                     return Ok(uncertain());
                 }
-                match self.holders(|_, _| true) {
+                match self.holders(Meant::InUse) {
                     Err(Deferred::Instead(_)) => {}
                     holders => break holders?,
                 }
@@ -179,7 +192,7 @@ impl Connection {
     async fn kill_anywhere(&mut self, request: &OwnedArgs) -> Result<Vec<u8>, Deferred> {
         let (kill, mut answer) =
             (Errand::Kill(request.as_args().name().eq_ignore_ascii_case(b"function")), Vec::new());
-        for (shard, _) in self.holders(|_, _| true)? {
+        for (shard, _) in self.holders(Meant::InUse)? {
             answer = all_answered(vec![shard.outbound.ask(&kill)]).await?.concat();
             if !answer.starts_with(b"-NOTBUSY") {
                 break;

@@ -165,9 +165,11 @@ impl Connection {
         let view = self.server.context.view().filter(|_| is_read && self.session.port.standalone)?;
         let (keys, database) = (&place.waiter.awaited.keys, place.shard.keyspace.number);
         let slot = slot_of(keys.first()?);
-        let is_of_one_slot = database == 0 && keys.iter().all(|key| slot_of(key) == slot);
-        let owner =
-            view.topology.undivided().or(view.topology.slots.owner(slot).filter(|_| is_of_one_slot))?;
+        let is_of_one_slot = keys.iter().all(|key| slot_of(key) == slot);
+        let owner = view
+            .topology
+            .whole(database)
+            .or(view.topology.owner(database, slot).filter(|_| is_of_one_slot))?;
         self.routed_by = Some(view);
         Some(self.server.stand_ins.load().get(&owner)?.database(database).clone())
     }
@@ -203,8 +205,8 @@ impl Connection {
             }
             false => !waiter.request().0.is_write() && self.session.reads_replicas() || view.serves(shard.id),
         };
-        is_served
-            && waiter.awaited.keys.iter().all(|key| view.topology.slots.owner(slot_of(key)) == Some(shard.id))
+        let owner = |key: &[u8]| view.topology.owner(shard.keyspace.number, slot_of(key));
+        is_served && waiter.awaited.keys.iter().all(|key| owner(key) == Some(shard.id))
     }
 
     async fn end_of_wait(&self, until: Option<Instant>, shard: &Shard, waiter: &Waiter) -> End {

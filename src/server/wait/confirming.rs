@@ -63,7 +63,9 @@ impl Connection {
 
     /// The other shards that the next requests will read from replicas here.
     fn followed_ahead(&self, asked: &Shard) -> Vec<Arc<Shard>> {
-        let Some(view) = self.server.context.view().filter(|view| view.topology.shards.len() > 1) else {
+        let Some(view) =
+            self.server.context.view().filter(|view| view.topology.whole(self.session.database).is_none())
+        else {
             return Vec::new();
         };
         let (shards, mut found) = (self.server.shards.load(), Vec::<Arc<Shard>>::new());
@@ -74,6 +76,9 @@ impl Connection {
                 break;
             };
             let args = request.args(rest);
+            if args.name().eq_ignore_ascii_case(b"select") {
+                break;
+            }
             let key = entry_of(args)
                 .ok()
                 .filter(|entry| !entry.command.is_write())

@@ -58,7 +58,7 @@ impl Connection {
 
     /// After a transaction that has flushed its shard: flushes the others this node leads; false: it may not have.
     pub(super) async fn sweep_others(&mut self, queued: &Queued, done: GroupId) -> bool {
-        // Such a transaction is taken only where there is one shard.
+        // The standalone port takes such a transaction only where one shard has all that it flushes.
         let is_forwarded = self.session.port.standalone;
         for (command, request) in sweeping(queued).filter(|_| !is_forwarded) {
             loop {

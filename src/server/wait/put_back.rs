@@ -55,7 +55,7 @@ pub fn put_back_all(server: &Arc<Server>, requests: Vec<(u32, OwnedArgs)>) {
 async fn relay(server: &Server, database: u32, request: &OwnedArgs) -> bool {
     let slot = slot_of(request.as_args().at(1));
     loop {
-        let owner = server.context.view().and_then(|view| view.topology.slots.owner(slot));
+        let owner = server.context.view().and_then(|view| view.topology.owner(database, slot));
         if let Some(stand_in) = owner.and_then(|owner| server.stand_ins.load().get(&owner).cloned()) {
             let (reply, answer) = ReturnAddress::here();
             let units = stand_in.database(database).unit_of(request.encoded());

@@ -1,5 +1,4 @@
-//! Commands that reach into other databases: MOVE, COPY, SWAPDB, FLUSHALL. Where keys are divided into slots there is one, and
-//! they find only that.
+//! Commands that reach into other databases: MOVE, COPY, SWAPDB, FLUSHALL. With several shards they stay on one [side](Side).
 
 use slotcast_keyspace::locked::Locked;
 use slotcast_wire::args::Args;
@@ -31,6 +30,55 @@ pub const ROWS: &[Command] = &[
 const OUT_OF_RANGE: CommandError = CommandError::text("ERR DB index is out of range");
 const SAME: CommandError = CommandError::text("ERR source and destination objects are the same");
 
+/// What a request gets with several shards if it is on [both sides](Side::Both).
+pub const MIXED: CommandError = CommandError::text(
+    "ERR With several shards, a command, transaction or script cannot use database 0 together with another database",
+);
+
+/// Which databases a request uses. Several shards divide database 0 by slots, and the first holds all others.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Side {
+    /// Database 0 alone.
+    Zero,
+    /// This numbered database, and perhaps further ones.
+    Numbered(u32),
+    /// Database 0 and another.
+    Both,
+}
+
+impl Side {
+    /// Of a request that stays in one database.
+    #[inline]
+    pub fn of_database(database: u32) -> Side {
+        if database == 0 { Side::Zero } else { Side::Numbered(database) }
+    }
+
+    /// Of a request in the `selected` database, of so many. FLUSHALL in database 0 is an ordinary request for all shards.
+    #[inline]
+    pub fn of(selected: u32, command: &Command, args: Args<'_>, count: u32) -> Side {
+        let own = Side::of_database(selected);
+        let Run::Across(beside, _) = command.run else { return own };
+        let Some(named) = named(beside, args, count) else { return own.and(Side::Zero) };
+        // SWAPDB has no key in the selected database.
+        let keys = (!command.keys.is_empty()).then_some(own);
+        keys.into_iter().chain(named.into_iter().map(Side::of_database)).reduce(Side::and).unwrap_or(own)
+    }
+
+    /// Of two requests that execute as one.
+    pub fn and(self, other: Side) -> Side {
+        match (self, other) {
+            (Side::Zero, Side::Zero) | (Side::Numbered(_), Side::Numbered(_)) => self,
+            _ => Side::Both,
+        }
+    }
+
+    /// Whether it leaves database 0 alone, so that no slot's owner matters to it.
+    #[inline]
+    pub fn is_numbered(self) -> bool {
+        matches!(self, Side::Numbered(_))
+    }
+}
+
 /// A database's number, of so many.
 pub fn database(arg: &[u8], count: u32) -> Result<u32, CommandError> {
     let number = integer(arg)?;
@@ -45,7 +93,8 @@ pub fn named(beside: Beside, args: Args<'_>, count: u32) -> Option<Vec<u32>> {
     let positions = match beside {
         Beside::All => return None,
         Beside::At(positions) => positions.to_vec(),
-        Beside::Behind(option) => (1..args.len()).filter(|at| is_word(args.at(at - 1), option)).collect(),
+        // COPY's options follow its two keys, which may have any name.
+        Beside::Behind(option) => (4..args.len()).filter(|at| is_word(args.at(at - 1), option)).collect(),
     };
     // The command itself says what is wrong with others.
     Some(positions.into_iter().filter_map(|at| database(args.get(at)?, count).ok()).collect())
@@ -124,4 +173,38 @@ fn flush_all(databases: &mut [Locked<'_>], args: Args<'_>, reply: &mut Reply<'_>
     databases.iter_mut().for_each(Locked::flush);
     reply.ok();
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use slotcast_wire::args::OwnedArgs;
+
+    use super::*;
+    use crate::table::row_of;
+
+    #[test]
+    fn a_requests_side_follows_from_the_databases_that_it_uses() {
+        for (selected, request, expected) in [
+            (0, "GET a", Side::Zero),
+            (2, "FLUSHDB", Side::Numbered(2)),
+            (0, "FLUSHALL", Side::Zero),
+            (2, "FLUSHALL", Side::Both),
+            (0, "MOVE a 1", Side::Both),
+            (1, "MOVE a 0", Side::Both),
+            (1, "MOVE a 2", Side::Numbered(1)),
+            (1, "COPY a b REPLACE DB 0", Side::Both),
+            (1, "COPY db 0", Side::Numbered(1)),
+            (0, "SWAPDB 3 2", Side::Numbered(3)),
+            (0, "SWAPDB 99 2", Side::Numbered(2)),
+            (1, "SWAPDB 1 0", Side::Both),
+        ] {
+            let words = OwnedArgs::from_iter(request.split(' '));
+            let args = words.as_args();
+            assert_eq!(
+                Side::of(selected, row_of(args).unwrap(), args, 16),
+                expected,
+                "{request} in {selected}"
+            );
+        }
+    }
 }

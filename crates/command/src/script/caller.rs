@@ -30,6 +30,10 @@ pub trait Caller: Statistics {
     fn busy_threshold(&self) -> Duration;
     /// How many databases the node has.
     fn databases(&self) -> u32;
+    /// Whether several shards keep database 0 apart from the others, so that a script stays on its [side](crate::keys::databases::Side).
+    fn separates_databases(&self) -> bool {
+        false
+    }
     /// `redis.acl_check_cmd`.
     fn is_permitted(&self, args: Args<'_>) -> Result<bool, CommandError>;
     /// Answers a command that is not about keys. PUBLISH is only told how many would receive it.
@@ -50,8 +54,8 @@ pub trait Caller: Statistics {
     fn used_bytes(&self) -> i64 {
         0
     }
-    /// Whether a slot's shard has room for so much, or can evict enough for it.
-    fn can_allocate(&self, _slot: u16, _: Allocation) -> bool {
+    /// Whether the shard that has a database's slot has room for so much, or can evict enough for it.
+    fn can_allocate(&self, _database: u32, _slot: u16, _: Allocation) -> bool {
         true
     }
     /// Adds to a refusal that is due to the number of shards what the caller's user can do about it.

@@ -21,7 +21,7 @@ use crate::allocation::{Allocation, SMALL_ALLOCATION, by_key};
 use crate::argument::MAX_STRING;
 use crate::error::{CommandError, Outcome};
 use crate::execute::refusal;
-use crate::keys::databases::{database, named};
+use crate::keys::databases::{MIXED, Side, database, named};
 use crate::needs::needs;
 use crate::reply_limit::{MAX_REPLY, share_limit};
 use crate::script::caller::Caller;
@@ -469,6 +469,9 @@ impl Running<'_, '_> {
             return Err(CommandError::SAVES_FAIL.into());
         }
         let needs = needs(command, args).map_err(|_| refusal(command, args))?;
+        if matches!(command.run, Run::Across(..)) {
+            self.check_side(Side::of(self.selected(), command, args, self.setting.caller.databases()))?;
+        }
         if self.setting.database.is_none() {
             let caller = self.setting.caller;
             self.check_slots(script, (command, args), &needs).map_err(|error| caller.with_remedy(error))?;
@@ -527,8 +530,8 @@ impl Running<'_, '_> {
             },
             false => Allocation { bytes: bytes as u64, held: held.max(added.max(0) as u64) },
         };
-        match bytes as u64 <= SMALL_ALLOCATION || self.setting.caller.can_allocate(slot_of(args.at(1)), whole)
-        {
+        let can_allocate = || self.setting.caller.can_allocate(self.selected(), slot_of(args.at(1)), whole);
+        match bytes as u64 <= SMALL_ALLOCATION || can_allocate() {
             true => Ok(bytes),
             false => Err(CommandError::OUT_OF_MEMORY.into()),
         }
@@ -563,6 +566,13 @@ impl Running<'_, '_> {
         let stays =
             selected == own && named.as_ref().is_some_and(|named| named.iter().all(|one| *one == own));
         (!stays || self.stage.is_draft()).then_some(Among { selected, named })
+    }
+
+    /// Ends a script that leaves its side of several shards' databases. It runs on a draft there, so none of its writes counts.
+    fn check_side(&self, side: Side) -> Result<(), Halt> {
+        let own = Side::of_database(self.setting.database.unwrap_or(0));
+        let is_mixed = own.and(side) == Side::Both && self.setting.caller.separates_databases();
+        if is_mixed { Err(Halt::Failed(MIXED)) } else { Ok(()) }
     }
 
     /// What only a cluster refuses.
@@ -607,12 +617,15 @@ impl Running<'_, '_> {
             }
             "select"
                 if self.setting.database.is_none()
-                    && parse_i64(args.at(1)).is_some_and(|number| number != 0) =>
+                    && parse_i64(args.at(1)).is_some_and(|number| number != 0)
+                    && !caller.separates_databases() =>
             {
                 return Err(caller.with_remedy(CommandError::not_in_cluster("select")).into());
             }
             "select" => {
-                self.progress.selected = Some(database(args.at(1), caller.databases())?);
+                let selected = database(args.at(1), caller.databases())?;
+                self.check_side(Side::of_database(selected))?;
+                self.progress.selected = Some(selected);
                 reply.ok();
             }
             "publish" | "spublish" if script.only_reads => return Err(ONLY_READS.into()),

@@ -80,19 +80,20 @@ fn check_division(
 ) -> Result<(), CommandError> {
     let Some(only) = view.topology.undivided() else { return Ok(()) };
     let refuse = |why: String| Err(CommandError(format!("ERR The cluster has one shard, and {why}").into()));
-    if view.topology.is_one_redis() || context.config.startup.serves_standalone() {
-        if !is_forced || shards == 0 {
-            return refuse("a standalone port. With more shards, commands over several slots get CROSSSLOT there and only \
-                database 0 is left. If no application needs those, name the number of shards and add FORCE".into());
-        }
-        // A follower may lack the last writes.
-        if !view.serves(only) {
-            let leader = view.master(only).and_then(|id| view.topology.nodes.get(&id));
-            let place = leader.map(|node| format!(" ({})", node.client_address())).unwrap_or_default();
-            return refuse(format!(
-                "only its leader knows which databases are empty: send this there{place}"
-            ));
-        }
+    let is_one_redis = view.topology.is_one_redis() || context.config.startup.serves_standalone();
+    if is_one_redis && (!is_forced || shards == 0) {
+        return refuse("a standalone port. With more shards, scripts and other requests over several slots of database 0 get \
+            CROSSSLOT there, and none can use database 0 together with another. If no application needs those, name the number of \
+            shards and add FORCE".into());
+    }
+    if view.topology.pinned().is_some() {
+        return Ok(());
+    }
+    // Until all nodes are upgraded, a second shard takes the numbered databases away. A follower may lack their last writes.
+    if is_one_redis && !view.serves(only) {
+        let leader = view.master(only).and_then(|id| view.topology.nodes.get(&id));
+        let place = leader.map(|node| format!(" ({})", node.client_address())).unwrap_or_default();
+        return refuse(format!("only its leader knows which databases are empty: send this there{place}"));
     }
     if context.is_importing() {
         return refuse(
@@ -102,9 +103,10 @@ fn check_division(
     let keyspaces = context.keyspaces.load();
     let mut databases = keyspaces.get(&only).into_iter().flat_map(|keyspace| keyspace.databases());
     match databases.find(|database| database.number > 0 && database.usage().keys > 0) {
-        Some(used) => {
-            refuse(format!("keys in database {}: with more shards only database 0 is left", used.number))
-        }
+        Some(used) => refuse(format!(
+            "keys in database {}: more shards keep it only once all nodes are upgraded",
+            used.number
+        )),
         None => Ok(()),
     }
 }

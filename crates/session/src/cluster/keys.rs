@@ -62,7 +62,7 @@ pub fn some(
         reply.array(0);
         return Ok(Verdict::Replied);
     };
-    let locked = Locked::new(&keyspace, &Needs::Slot(slot), context.time_of(slot), 0, &Nobody);
+    let locked = Locked::new(&keyspace, &Needs::Slot(slot), context.time_of(0, slot), 0, &Nobody);
     locked.walk(slot, |records| {
         let (mark, mut keys) = (reply.mark(), 0);
         for record in records.take(most) {

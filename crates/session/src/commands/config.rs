@@ -41,13 +41,14 @@ fn get(
 ) -> Result<Verdict, CommandError> {
     let patterns: Vec<&[u8]> = args.from(2).iter().collect();
     let found = context.config.matching(&patterns);
-    let is_divided = context.view().is_some_and(|view| view.topology.shards.len() > 1);
+    let has_one_database =
+        context.view().is_some_and(|view| view.topology.shards.len() > 1 && view.topology.whole(1).is_none());
     reply.map(found.len());
     for (name, value) in found {
         // Clients and tools choose their mode, and the databases that they offer, by these two.
         let value = match name {
             "cluster-enabled" if session.port.standalone => "no",
-            "databases" if session.port.standalone && is_divided => "1",
+            "databases" if session.port.standalone && has_one_database => "1",
             _ => &value,
         };
         reply.bulk(name.as_bytes());

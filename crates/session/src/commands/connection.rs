@@ -4,6 +4,7 @@ use slotcast_command::error::CommandError;
 use slotcast_command::keys::databases::database;
 use slotcast_command::spec::Flags;
 use slotcast_command::unbatched::CHANGES_SESSION;
+use slotcast_topology::Topology;
 use slotcast_wire::args::Args;
 use slotcast_wire::number::parse_i64;
 use slotcast_wire::reply::{Proto, Reply};
@@ -229,7 +230,8 @@ pub fn selected(
     args: Args<'_>,
 ) -> Result<u32, CommandError> {
     let is_other = parse_i64(args.at(1)).is_some_and(|number| number != 0);
-    match context.view().filter(|view| !port.standalone || view.topology.shards.len() > 1) {
+    let lacks_others = |topology: &Topology| topology.shards.len() > 1 && topology.whole(1).is_none();
+    match context.view().filter(|view| !port.standalone || lacks_others(&view.topology)) {
         None => database(args.at(1), context.config.startup.databases),
         Some(_) if is_other => Err(with_remedy(CommandError::not_in_cluster("select"), context, port)),
         Some(_) => database(args.at(1), 1),

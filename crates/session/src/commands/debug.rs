@@ -82,14 +82,13 @@ fn debug(
 
 /// The commands that end a write batch at this port, each followed by its reason.
 fn unbatched(session: &Session, context: &Context, reply: &mut Reply<'_>) {
-    let is_undivided =
-        session.port.standalone && context.view().is_some_and(|view| view.topology.undivided().is_some());
+    let is_whole = session.port.standalone
+        && context.view().is_some_and(|view| view.topology.whole(session.database).is_some());
     let rows = entries().iter().flat_map(|entry| match entry.subcommands {
         [] => std::slice::from_ref(entry),
         subcommands => subcommands,
     });
-    let found =
-        Vec::from_iter(rows.filter_map(|entry| Some([entry.name, entry.why_unbatched(is_undivided)?])));
+    let found = Vec::from_iter(rows.filter_map(|entry| Some([entry.name, entry.why_unbatched(is_whole)?])));
     reply.array(2 * found.len());
     for word in found.as_flattened() {
         reply.bulk(word.as_bytes());
@@ -121,7 +120,7 @@ fn digest_of_all(context: &Context) -> Result<u64, CommandError> {
 
 /// Removes a key behind the log's back, to test that replicas are compared. From how many keyspaces.
 fn diverge(context: &Context, key: &[u8]) -> usize {
-    let (slot, now) = (slot_of(key), context.time_of(slot_of(key)));
+    let (slot, now) = (slot_of(key), context.time_of(0, slot_of(key)));
     let shards = context.keyspaces.load();
     let holding = shards.values().filter(|keyspace| keyspace.slot_len(slot) > 0);
     holding.filter(|keyspace| Locked::new(keyspace, &Needs::Slot(slot), now, 0, &Nobody).remove(key)).count()
@@ -134,9 +133,9 @@ fn object(
     key: &[u8],
     reply: &mut Reply<'_>,
 ) -> Result<(), CommandError> {
-    let (slot, now) = (slot_of(key), context.time_of(slot_of(key)));
+    let (slot, now) = (slot_of(key), context.time_of(session.database, slot_of(key)));
     let shards = context.keyspaces.load();
-    let owner = context.view().map(|view| view.topology.slots.owner(slot));
+    let owner = context.view().map(|view| view.topology.owner(session.database, slot));
     let first = match owner {
         Some(owner) => owner.and_then(|owner| shards.get(&owner)),
         None => shards.values().next(),

@@ -94,8 +94,8 @@ struct Found {
 }
 
 impl LargeKeys {
-    /// Takes a step, and measures again the keys that were found. `time_of`: the time by which a slot's keys expire.
-    pub fn survey(&self, keyspaces: &Keyspaces, time_of: impl Fn(u16) -> Millis) -> Survey {
+    /// Takes a step, and measures again the keys that were found. `time_of`: the time by which a database's keys of a slot expire.
+    pub fn survey(&self, keyspaces: &Keyspaces, time_of: impl Fn(u32, u16) -> Millis) -> Survey {
         let walk = &mut *self.walk.lock();
         let is_new = walk.cursor.is_none();
         if is_new {
@@ -168,12 +168,14 @@ impl Walk {
     }
 
     /// Forgets the keys that are gone, and describes the others.
-    fn measure(&mut self, keyspaces: &Keyspaces, time_of: &impl Fn(u16) -> Millis) -> Vec<LargeKey> {
+    fn measure(&mut self, keyspaces: &Keyspaces, time_of: &impl Fn(u32, u16) -> Millis) -> Vec<LargeKey> {
         let mut wait = BriefWait::default();
         self.found.retain_mut(|found| {
             let Some(keyspace) = keyspaces.get(&(found.shard, found.name.database)) else { return false };
             let Some(slot) = wait.lock(keyspace, found.name.slot) else { return true };
-            let Some(key) = found.describe(&slot, time_of(found.name.slot)) else { return false };
+            let Some(key) = found.describe(&slot, time_of(found.name.database, found.name.slot)) else {
+                return false;
+            };
             (found.bytes, found.described) = (key.bytes, Some(key));
             true
         });

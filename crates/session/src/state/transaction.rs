@@ -40,6 +40,8 @@ pub struct Watched {
 pub struct Transaction {
     open: bool,
     aborted: bool,
+    /// The database of its last SELECT, in which further requests are queued.
+    pub selected: Option<u32>,
     queued: Vec<OwnedArgs>,
     bytes: usize,
     watched: Vec<Watched>,
@@ -159,8 +161,7 @@ impl Transaction {
     pub fn restore(&mut self, Queued { requests: queued, watched, absences, .. }: Queued) {
         let bytes = queued.iter().map(OwnedArgs::heap_bytes).sum();
         let watched_bytes = watched.iter().map(|watched| watched.key.len() + size_of::<Watched>()).sum();
-        *self =
-            Self { open: true, aborted: false, queued, bytes, watched, absences, watched_bytes, index: None };
+        *self = Self { open: true, queued, bytes, watched, absences, watched_bytes, ..Self::default() };
     }
 
     /// DISCARD: ends the transaction, watching included; false if there is none.

@@ -149,7 +149,7 @@ impl ShardMachine {
         let database =
             entry.units.next(&self.shard.keyspace).map_or(0, |(parsed, _)| parsed.selection.database);
         let shard = self.shard.database(database);
-        entry.refused = self.shard.refused(&[request], occasion);
+        entry.refused = self.shard.refused([(database, request)], 1, occasion);
         if entry.refused.is_some() {
             shard.waiters.answered(waiter, false);
             return true;
@@ -181,14 +181,10 @@ impl ShardMachine {
         let occasion =
             Occasion { rules: entry.rules, ..Occasion::local(entry.now, self.shard.stamp.seed(), asker) };
         if let Ok(needs) = needs(command, args).map(Needs::closed) {
-            entry.refused = self.shard.ownership.missing(&needs);
+            let shard = self.shard.database(database);
+            entry.refused = shard.ownership.missing(&needs);
             if entry.refused.is_none() {
-                self.shard.observer.looked_up(self.shard.database(database).read(
-                    (command, args),
-                    &needs,
-                    occasion,
-                    reply,
-                ));
+                shard.observer.looked_up(shard.read((command, args), &needs, occasion, reply));
             }
         }
     }

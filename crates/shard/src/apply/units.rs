@@ -13,7 +13,7 @@ use slotcast_lua::sources::Origin;
 use slotcast_wire::reply::{Proto, Reply};
 use slotcast_wire::request::{self, Limits, Request, RequestParser};
 
-use crate::Shard;
+use crate::across::Placed;
 use crate::apply::entry::Entry;
 use crate::apply::lookahead::Parsed;
 use crate::apply::machine::ShardMachine;
@@ -57,7 +57,8 @@ impl ShardMachine {
                     }
                     return None;
                 }
-                entry.refused = self.shard.refused(&[request], occasion);
+                entry.refused =
+                    self.shard.refused([(selection.database, request)], selection.count, occasion);
                 if entry.refused.is_some() {
                     return None;
                 }
@@ -70,7 +71,7 @@ impl ShardMachine {
                 }
                 if self.shard.reaches_others(command, selection.count) {
                     let placed = self.shard.place([(selection.database, request)], selection.count, true);
-                    entry.departure.iter_mut().for_each(|departure| departure.lose(SPANNED));
+                    note_spanning(&mut entry.departure, &placed);
                     _ = self.shard.across(&[], &placed, (None, occasion, &mut Stopwatch::default()), reply);
                     return None;
                 }
@@ -132,8 +133,11 @@ impl ShardMachine {
             }
             Unit::Shift(shift) => self.shift(entry, *shift),
             Unit::Unchanged { shifts, slots } => {
-                let holds = if self.has_gap { Shard::may_be_unchanged } else { Shard::is_unchanged };
-                self.note_condition(entry, holds(&self.shard, *shifts, slots))
+                let holds = match self.has_gap {
+                    true => self.shard.may_be_unchanged(*shifts, slots),
+                    false => self.shard.is_unchanged(*shifts, slots, entry.rules),
+                };
+                self.note_condition(entry, holds)
             }
             Unit::Follows { unseen, shifts } => {
                 // The last entry that its leader had applied may be missing here, skipped or lost.
@@ -204,7 +208,9 @@ impl ShardMachine {
         }
         let resolved: Vec<Resolved<'_>> =
             parsed.iter().map(|(command, request, encoded)| (*command, request.args(encoded))).collect();
-        entry.refused = self.shard.refused(&resolved, occasion);
+        let databases = sorted.requests.iter().map(|(database, _)| *database);
+        entry.refused =
+            self.shard.refused(databases.clone().zip(resolved.iter().copied()), sorted.count, occasion);
         if entry.refused.is_some() {
             return None;
         }
@@ -212,12 +218,8 @@ impl ShardMachine {
         if Sorted::is_needed(requests)
             || resolved.iter().any(|(command, _)| self.shard.reaches_others(command, sorted.count))
         {
-            let placed = self.shard.place(
-                sorted.requests.iter().map(|(database, _)| *database).zip(resolved),
-                sorted.count,
-                true,
-            );
-            entry.departure.iter_mut().for_each(|departure| departure.lose(SPANNED));
+            let placed = self.shard.place(databases.zip(resolved), sorted.count, true);
+            note_spanning(&mut entry.departure, &placed);
             let ends =
                 self.shard.across(&sorted.watched, &placed, (None, occasion, &mut entry.stopwatch), reply);
             return Some(entry.note_ends(ends.unwrap_or_default(), placed.len(), occasion));
@@ -259,6 +261,15 @@ impl ShardMachine {
                 departure.note_removed(&self.shard.keyspace, key, cause, occasion);
             }
         });
+    }
+}
+
+/// Has a transfer begin anew if requests that execute across databases have used database 0. It cannot repeat them.
+fn note_spanning(departure: &mut Option<&mut Departure>, placed: &[Placed<'_>]) {
+    if let Some(departure) = departure
+        && placed.iter().any(Placed::uses_database_zero)
+    {
+        departure.lose(SPANNED);
     }
 }
 

@@ -91,7 +91,11 @@ impl Shard {
             let differs = match follows {
                 true => own != leaders || !is_same_history,
                 // Entries that were under way may have changed the key.
-                false => is_same_history && lags(own, leaders) && self.ownership.serves(slot_of(key)),
+                false => {
+                    is_same_history
+                        && lags(own, leaders)
+                        && (database > 0 || self.ownership.serves(slot_of(key)))
+                }
             };
             if differs {
                 self.keyspace.database(database).aliases.insert(key, Alias { own, leaders, lineage });

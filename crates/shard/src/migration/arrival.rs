@@ -2,6 +2,8 @@
 
 use slotcast_base::codec::Malformed;
 use slotcast_base::id::TransferId;
+use slotcast_base::version;
+use slotcast_command::keys::databases::Side;
 use slotcast_command::needs::needs as needs_of;
 use slotcast_keyspace::locked::Needs;
 use slotcast_lua::sources::Origin;
@@ -21,12 +23,22 @@ use crate::unit::Resolved;
 impl Shard {
     /// Whether the log's next unit is refused, and for which slot: one that it needs has gone, or is not here yet. What
     /// removes all keys waits until it is known whose frozen slots are, and has those not come that are on their way here:
-    /// it was said to their giver too, or will be.
-    pub(crate) fn refused(&self, requests: &[Resolved<'_>], occasion: Occasion) -> Option<u16> {
+    /// it was said to their giver too, or will be. Each request comes with its database, of `count`; numbered ones never move.
+    pub(crate) fn refused<'r>(
+        &self,
+        requests: impl IntoIterator<Item = (u32, Resolved<'r>), IntoIter: Clone>,
+        count: u32,
+        occasion: Occasion,
+    ) -> Option<u16> {
         if occasion.repeated.is_some() || !self.ownership.is_partial() {
             return None;
         }
-        if sweeps(requests) {
+        let requests = requests.into_iter().filter_map(|(database, (command, args))| {
+            let stays = Side::of(database, command, args, count).is_numbered()
+                && occasion.rules >= version::WHOLE_DATABASES;
+            (!stays).then_some((command, args))
+        });
+        if requests.clone().any(|request| sweeps(&[request])) {
             if self.ownership.giving().is_some() {
                 return Some(0);
             }
@@ -34,7 +46,7 @@ impl Shard {
                 self.refuse_transfer(id);
             }
         }
-        let each = requests.iter().filter_map(|(command, args)| needs_of(command, *args).ok());
+        let each = requests.filter_map(|(command, args)| needs_of(command, args).ok());
         each.map(Needs::closed).find_map(|needs| self.ownership.missing(&needs))
     }
 

@@ -14,6 +14,7 @@ use slotcast_base::log_clock::LogTime;
 use slotcast_base::time::Millis;
 use slotcast_command::error::CommandError;
 use slotcast_command::execute::{answer_nowhere, execute};
+use slotcast_command::keys::databases::Side;
 use slotcast_command::keys::scan::{Walked, walked};
 use slotcast_command::needs::needs;
 use slotcast_command::script::run::{Among, FOREIGN_KEY, Halt, Look, Memory, Progress, Setting, Stage};
@@ -133,13 +134,21 @@ impl Aside {
         out: &mut Vec<u8>,
     ) -> Option<Option<Vec<usize>>> {
         for shard in self.led() {
-            let is_its = |key: &[u8]| self.view.topology.slots.owner(slot_of(key)) == Some(shard.id);
+            let is_its = |key: &[u8]| self.owner(slot_of(key)) == Some(shard.id);
             shard.remember_all(answer.read.iter().filter(|key| is_its(key)), self.asker);
         }
         if let Some(home) = self.home().filter(|_| self.job.slot.is_some()) {
             home.put_stamp(&self.job, (self.asker, entries.get(&home.id).copied().unwrap_or(0)), out);
         }
         self.job.answer(answer, out)
+    }
+
+    /// The shard that has its keys of a slot. A job in numbered databases was forwarded to the one that has them all.
+    fn owner(&self, slot: u16) -> Option<GroupId> {
+        match self.is_forwarded && self.job.is_numbered() {
+            true => self.shards.keys().next().copied(),
+            false => self.view.topology.slots.owner(slot),
+        }
     }
 
     /// The shards that it may come to.
@@ -169,7 +178,7 @@ impl Aside {
     }
 
     fn want(&self, slot: u16, wanted: &mut Wanted) {
-        let owner = self.view.topology.slots.owner(slot);
+        let owner = self.owner(slot);
         let Some(shard) = self.led().find(|shard| owner == Some(shard.id)) else { return };
         let slots = wanted.entry(shard.id).or_default();
         if let Err(at) = slots.binary_search(&slot) {
@@ -255,7 +264,11 @@ impl Everywhere<'_> {
     fn run(&mut self, memory: Memory) -> Result<Answer, Halt> {
         let Aside { job, proto, running, shards, .. } = self.aside;
         let (mut answer, mut progress) = (Answer::default(), Progress::new(false, self.aside.asker.tracking));
-        for slot in job.slot.into_iter().chain(job.watches().map(|(_, key, _)| slot_of(key))) {
+        let watched = job.watches().map(|(database, key, _)| (database, slot_of(key)));
+        for (database, slot) in job.slot.map(|slot| (0, slot)).into_iter().chain(watched) {
+            if job.databases.is_some() {
+                self.select(database)?;
+            }
             if self.draft_of(slot)?.is_none() {
                 return Err(self.unrouted());
             }
@@ -287,11 +300,11 @@ impl Everywhere<'_> {
     /// Reserves a slot; `None`: it is another node's.
     fn draft_of(&mut self, slot: u16) -> Result<Option<&mut Draft>, Halt> {
         let Aside { view, running, leads, .. } = self.aside;
-        let Some(draft) = view.topology.slots.owner(slot).and_then(|owner| self.drafts.get(&owner)) else {
+        let Some(draft) = self.aside.owner(slot).and_then(|owner| self.drafts.get(&owner)) else {
             return if *leads && view.awaits_a_leader() { Err(self.unrouted()) } else { Ok(None) };
         };
         let shard = &draft.shard;
-        if !shard.ownership.serves(slot) {
+        if !draft.serves(slot) {
             return Err(self.unrouted());
         }
         let id = shard.id;
@@ -310,8 +323,8 @@ impl Everywhere<'_> {
     }
 
     fn reserve_all(&mut self) -> Result<(), Halt> {
-        let Aside { view, running, leads, .. } = self.aside;
-        if *leads && view.awaits_a_leader() {
+        let Aside { view, running, leads, job, .. } = self.aside;
+        if *leads && !job.is_numbered() && view.awaits_a_leader() {
             return Err(self.unrouted());
         }
         for draft @ Draft { shard, .. } in self.drafts.values() {
@@ -331,7 +344,7 @@ impl Everywhere<'_> {
     /// The attempt does not count if somebody may have found a key expired that is still there at the script's time: it must not come
     /// back. It goes on all the same, to reserve the other slots that it needs, because keys would expire in those too.
     fn check_time(&mut self, (command, args): Resolved<'_>, slot: u16) -> Result<(), Halt> {
-        let owner = self.aside.view.topology.slots.owner(slot);
+        let owner = self.aside.owner(slot);
         let Some((draft, then)) = owner.and_then(|id| self.drafts.get(&id).zip(self.reserved_at.get(&id)))
         else {
             return Ok(());
@@ -411,6 +424,13 @@ impl Everywhere<'_> {
             Some(Walked::All) if *is_forwarded && !self.spans_all => 0..SLOTS as u16,
             _ => return Ok(None),
         };
+        let is_numbered = |home: &Draft| {
+            home.is_pinned()
+                && Side::of(home.beneath().number, request.0, request.1, job.caller.databases()).is_numbered()
+        };
+        if self.drafts.values().any(is_numbered) {
+            return Ok(None);
+        }
         let draft = |slot| view.topology.slots.owner(slot).and_then(|owner| self.drafts.get(&owner));
         if slots.clone().any(|slot| draft(slot).is_none()) {
             return Ok(Some(job.caller.with_remedy(SPANS_SHARDS)));
@@ -448,15 +468,15 @@ impl Everywhere<'_> {
 
 impl Territory for Everywhere<'_> {
     fn keyspace_of(&self, slot: u16) -> Option<&Keyspace> {
-        let draft = self.drafts.get(&self.aside.view.topology.slots.owner(slot)?)?;
-        if !draft.shard.ownership.serves(slot) {
+        let draft = self.drafts.get(&self.aside.owner(slot)?)?;
+        if !draft.serves(slot) {
             self.unrouted();
         }
         Some(draft.keyspace_of_all(slot))
     }
 
     fn cover_of(&self, slot: u16) -> Option<&dyn Cover> {
-        self.drafts.get(&self.aside.view.topology.slots.owner(slot)?)?.cover_of(slot)
+        self.drafts.get(&self.aside.owner(slot)?)?.cover_of(slot)
     }
 }
 

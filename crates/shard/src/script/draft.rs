@@ -93,6 +93,17 @@ impl Draft {
         self.shard.keyspace.database(self.selection.database)
     }
 
+    /// Whether the shard serves a slot of the selected database.
+    #[inline]
+    pub fn serves(&self, slot: u16) -> bool {
+        self.shard.serves(self.selection.database, slot, self.head.rules)
+    }
+
+    /// Whether no move of a slot concerns the selected database.
+    pub fn is_pinned(&self) -> bool {
+        self.selection.database > 0 && self.head.rules >= version::WHOLE_DATABASES
+    }
+
     /// What lies over it.
     pub fn overlay(&self) -> &Overlay {
         self.overlay_of(self.selection.database)
@@ -340,7 +351,7 @@ impl Draft {
                 return;
             }
             (0..SLOTS as u16)
-                .filter(|slot| self.shard.ownership.serves(*slot))
+                .filter(|slot| self.serves(*slot))
                 .for_each(|slot| overlay.hide_all(beneath, slot));
         }
         execute(command, &mut self.lock(overlay.keyspace(), &Needs::Everything, 0), args, reply);
@@ -492,18 +503,30 @@ impl Shard {
     /// On a leader: whether a script would still see what it has seen.
     pub(crate) fn fulfills(&self, condition: &Condition) -> bool {
         condition.import_switches == self.keyspace.import.switches()
-            && self.is_unchanged(condition.shifts, &condition.slots)
+            && self.is_unchanged(condition.shifts, &condition.slots, condition.rules)
+    }
+
+    /// Whether it serves all slots of a condition.
+    pub(crate) fn serves_all(&self, condition: &Condition) -> bool {
+        let mut database = 0;
+        condition.slots.iter().all(|(slot, _)| {
+            if slot & DATABASE_BIT != 0 {
+                database = u32::from(slot & !DATABASE_BIT);
+                return true;
+            }
+            self.serves(database, *slot, condition.rules)
+        })
     }
 
     /// Whether a draft's condition holds: these slots are served here, and are as it has seen them.
-    pub(crate) fn is_unchanged(&self, shifts: u64, slots: &[(u16, Fingerprint)]) -> bool {
+    pub(crate) fn is_unchanged(&self, shifts: u64, slots: &[(u16, Fingerprint)], rules: u16) -> bool {
         let mut keyspace = &self.keyspace;
         let is_same = |(slot, seen): &(u16, _)| {
             if slot & DATABASE_BIT != 0 {
                 keyspace = self.keyspace.database((slot & !DATABASE_BIT).into());
                 return true;
             }
-            self.ownership.serves(*slot) && Fingerprint::of(&keyspace.lock(*slot)) == *seen
+            self.serves(keyspace.number, *slot, rules) && Fingerprint::of(&keyspace.lock(*slot)) == *seen
         };
         shifts == self.stamp.applied().shifts() && slots.iter().all(is_same)
     }

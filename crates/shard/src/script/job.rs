@@ -34,7 +34,7 @@ pub struct Job {
     pub watched: Option<Vec<(Box<[u8]>, KeyVersion)>>,
     /// Where keys are divided into slots: that of those which it names.
     pub slot: Option<u16>,
-    /// In a cluster whose keys are not: it may come to all.
+    /// Where one shard of a cluster has all of its databases: it may come to any slot.
     pub databases: Option<Databases>,
     /// Who asks.
     pub caller: Arc<dyn Caller + Send + Sync>,
@@ -81,6 +81,18 @@ impl Job {
             .flatten()
             .enumerate()
             .map(move |(nth, (key, version))| (database(nth).unwrap_or(0), &**key, *version))
+    }
+
+    /// Whether all its requests and watched keys are in numbered databases, whose slots do not move.
+    pub fn is_numbered(&self) -> bool {
+        self.databases.as_ref().is_some_and(|all| !all.requests.contains(&0) && !all.watched.contains(&0))
+    }
+
+    /// Whether it names a text that is not `known` here, and that the leader of another shard may have.
+    pub fn may_lack_texts(&self, known: &Sources) -> bool {
+        let has_other_shards =
+            || self.databases.is_none() || self.is_numbered() && self.caller.separates_databases();
+        has_other_shards() && self.unknown_texts(known).next().is_some()
     }
 
     /// The first database, and those that its requests have selected.

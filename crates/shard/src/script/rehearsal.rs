@@ -4,7 +4,7 @@
 //! and the other writes to their slots are executed there too. The entry begins with the condition that no other comes before it,
 //! which fails only if the leader has changed meanwhile.
 //!
-//! A script keeps to its slot here (where keys are undivided, to commands with keys in one database at a time), and to a few milliseconds. One that does not ends the rehearsal, and runs
+//! A script keeps to its slot here (where one shard has all of its database, to commands with keys in one database at a time), and to a few milliseconds. One that does not ends the rehearsal, and runs
 //! [aside](crate::script::aside).
 
 use std::sync::Arc;
@@ -36,7 +36,7 @@ use crate::log::compared::ComparedKeys;
 use crate::log::condition::{Condition, VOID};
 use crate::log::mailbox::{ReturnAddress, send_all};
 use crate::log::piece::{Piece, PieceStep, Waiting};
-use crate::log::proposal::{self, DATABASE_BIT, UNIT_HEAD, Unit, Units};
+use crate::log::proposal::{self, UNIT_HEAD, Unit, Units};
 use crate::log::proposer::{ENTRY_BYTES, Head, Proposer, Rehearse};
 use crate::log::request::parse_logged;
 use crate::log::selection::{Selection, Sorted};
@@ -151,9 +151,7 @@ impl Rehearse for Shard {
         proposal::begin(head.rules, head.time, head.seed, &mut entry);
         let condition = rehearsal.draft.condition();
         // A watched key's slot may have gone.
-        let is_served =
-            condition.slots.iter().all(|(slot, _)| slot & DATABASE_BIT != 0 || self.ownership.serves(*slot));
-        condition.put(if is_served { unseen } else { VOID }, &mut entry);
+        condition.put(if self.serves_all(&condition) { unseen } else { VOID }, &mut entry);
         entry.extend_from_slice(&rehearsal.units);
         proposal::mark(&mut entry, &rehearsal.units[rehearsal.last_piece..]);
         rehearsal.end(true);
@@ -170,7 +168,7 @@ impl Rehearse for Shard {
 struct Rehearsal {
     draft: Draft,
     head: Head,
-    /// Those of the scripts; `None`: they may come to any.
+    /// Those of the scripts, which are all in database 0; `None`: they may come to any.
     slots: Option<HashSet<u16>>,
     /// The tags in the entry.
     tags: HashSet<(u64, u64)>,
@@ -284,7 +282,7 @@ impl Rehearsal {
         let mut finds = false;
         for key in &awaited.keys {
             let slot = slot_of(key);
-            let is_free = shard.ownership.serves(slot) && !shard.keyspace.reserved.has(slot);
+            let is_free = self.draft.serves(slot) && !shard.keyspace.reserved.has(slot);
             if !is_free || !job.only_reads() && shard.waiters.has_competitor(key, &awaited) {
                 return true;
             }
@@ -366,9 +364,10 @@ impl Rehearsal {
             let is_foreseen = match self.slots {
                 None => {
                     !shard.ownership.is_partial()
+                        || self.draft.is_pinned()
                         || slots_of(&needs).all(|slot| shard.ownership.serves(slot)) && requests.len() == 1
                 }
-                Some(_) => matches!(needs, Needs::Slot(_)),
+                Some(_) => matches!(needs, Needs::Slot(_)) || selection.database > 0,
             };
             if !is_foreseen || shard.reaches_others(command, selection.count) {
                 return None;
@@ -412,8 +411,8 @@ impl Rehearsal {
     }
 
     fn concerns(&self, slot: u16) -> bool {
-        self.slots.as_ref().is_none_or(|slots| slots.contains(&slot))
-            && self.draft.shard.ownership.serves(slot)
+        self.slots.as_ref().is_none_or(|slots| slots.contains(&slot) && !self.draft.is_pinned())
+            && self.draft.serves(slot)
     }
 
     /// Runs a script; what it is in its piece then. The replies of a forwarded one go into the entry.
@@ -423,11 +422,7 @@ impl Rehearsal {
             None => {}
             Some(_) => return PieceStep::Cut,
         }
-        // With several shards, the leader of another may know the text.
-        if is_forwarded
-            && job.databases.is_none()
-            && job.unknown_texts(&self.draft.shard.keyspace.scripts).next().is_some()
-        {
+        if is_forwarded && job.may_lack_texts(&self.draft.shard.keyspace.scripts) {
             return PieceStep::Cut;
         }
         let mut answer = Answer::default();
@@ -447,7 +442,7 @@ impl Rehearsal {
             let mut stage = InSlot {
                 draft: &mut self.draft,
                 slot: job.slot,
-                is_undivided: job.databases.is_some(),
+                is_whole: job.databases.is_some(),
                 asker,
                 caller,
             };
@@ -479,9 +474,9 @@ impl Rehearsal {
 /// The stage of a script in a rehearsal.
 struct InSlot<'a> {
     draft: &'a mut Draft,
-    /// `None`: any where keys are undivided, and otherwise none.
+    /// `None`: any where the shard has all of its database, and otherwise none.
     slot: Option<u16>,
-    is_undivided: bool,
+    is_whole: bool,
     asker: Asker,
     caller: &'a dyn Caller,
 }
@@ -504,10 +499,10 @@ impl Texts for InSlot<'_> {
 impl InSlot<'_> {
     fn check(&self, needs: &Needs) -> Result<(), Halt> {
         let shard = &self.draft.shard;
-        let is_free = |slot| shard.ownership.serves(slot) && !shard.keyspace.reserved.has(slot);
+        let is_free = |slot| self.draft.serves(slot) && !shard.keyspace.reserved.has(slot);
         let may_run = match (needs, self.slot) {
             (Needs::Slot(slot), Some(own)) => *slot == own,
-            (Needs::Slot(_) | Needs::Slots(_), None) => self.is_undivided && slots_of(needs).all(is_free),
+            (Needs::Slot(_) | Needs::Slots(_), None) => self.is_whole && slots_of(needs).all(is_free),
             _ => false,
         };
         if may_run && self.draft.bytes() <= ENTRY_BYTES { Ok(()) } else { Err(Halt::Elsewhere) }
@@ -530,8 +525,10 @@ impl Stage for InSlot<'_> {
     }
 
     fn inspect(&mut self, database: Option<u32>, key: &[u8], look: Look<'_>) -> Result<(), Halt> {
+        if let Some(database) = database {
+            self.select(database);
+        }
         self.check(&Needs::Slot(slot_of(key)))?;
-        database.into_iter().for_each(|database| self.select(database));
         self.draft.inspect(key, look);
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! Which shards end when there are too many.
+//! Which shards end when there are too many. The [pinned](Topology::pinned) one never does.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -6,8 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use slotcast_base::id::{GroupId, NodeId};
 use slotcast_wire::slot::SLOTS;
 
+use crate::Topology;
 use crate::division::Case;
-use crate::migrations::State;
+use crate::migrations::{Ranges, State, count};
 
 /// The shards that are tried in place of the usual one. Each costs a placement of all shards in every decision.
 const ALTERNATIVES: usize = 6;
@@ -18,7 +19,7 @@ impl Case<'_> {
     /// The shards that are too many, in the order in which they end.
     pub(super) fn ending(&self) -> Vec<GroupId> {
         let shards = &self.topology.shards;
-        let drained = self.drained();
+        let drained = self.topology.drained(&self.owned).next();
         let mut ending = Vec::from_iter(drained);
         let mut homes: BTreeMap<NodeId, usize> = BTreeMap::new();
         for (_, shard) in shards.iter().filter(|(group, _)| !ending.contains(group)) {
@@ -29,11 +30,19 @@ impl Case<'_> {
                 (*group, shard.home, self.slots(*group), !self.topology.removed.contains(&shard.home))
             },
         ));
+        let pinned = self.topology.pinned();
         while left.len() > self.wanted_shards {
             let next = (0..left.len()).min_by_key(|at| {
                 let (group, home, slots, is_staying) = left[*at];
                 // Rather than the only one of its home: each node is to lead something.
-                (slots > 0, is_staying, homes.get(&home) == Some(&1), slots, Reverse(group))
+                (
+                    Some(group) == pinned,
+                    slots > 0,
+                    is_staying,
+                    homes.get(&home) == Some(&1),
+                    slots,
+                    Reverse(group),
+                )
             });
             let Some(next) = next else { break };
             let (group, home, ..) = left.swap_remove(next);
@@ -72,7 +81,8 @@ impl Case<'_> {
             }
             (unevenness, if *group == usual { sent } else { sent + margin })
         };
-        let others = self.promising().into_iter().filter(|group| *group != usual).take(ALTERNATIVES);
+        let may_end = |group: &GroupId| *group != usual && Some(*group) != self.topology.pinned();
+        let others = self.promising().into_iter().filter(may_end).take(ALTERNATIVES);
         [usual].into_iter().chain(others).min_by_key(cost).unwrap_or(usual)
     }
 
@@ -94,27 +104,36 @@ impl Case<'_> {
         shards.retain(|(_, shard)| !shard.voting().any(is_awaited));
         // A shard that was left with few slots by hand may hold a large tenant.
         let half = SLOTS / self.wanted_shards / 2;
-        shards.retain(|(group, _)| self.slots(**group) >= half || self.was_giving(**group));
+        shards.retain(|(group, _)| self.slots(**group) >= half || self.topology.was_giving(**group));
         shards.sort_by_cached_key(|(group, shard)| {
             (Reverse(shard.voting().map(weight).sum::<usize>()), self.slots(**group))
         });
         shards.into_iter().map(|(group, _)| *group).collect()
     }
+}
 
-    /// A shard that was one too many and has given away half or more of its slots. If it is none too many by now, it ends all the same
+impl Topology {
+    /// Whether the planner, if no shard were pinned, might end the first one in what it is doing now.
+    pub(crate) fn may_end_first_shard(&self) -> bool {
+        let (Some(shape), Some(first)) = (self.shape, self.shards.keys().next()) else { return false };
+        self.shards.len() > self.wanted_shards(shape).max(1)
+            || self.migrations.open.iter().any(|open| open.is_arranged && open.from == *first)
+            || self.drained(&self.ranges_by_shard()).any(|group| group == *first)
+    }
+
+    /// The shards that were too many and have given away half or more of their slots. If one is none too many by now, it ends all the same
     /// and a new one takes its place: nothing else would give it slots again. One that somebody has emptied by hand stays as it is.
-    fn drained(&self) -> Option<GroupId> {
-        let mut by_size =
-            Vec::from_iter(self.topology.shards.keys().map(|group| (self.slots(*group), *group)));
+    fn drained(&self, owned: &BTreeMap<GroupId, Ranges>) -> impl Iterator<Item = GroupId> {
+        let mut by_size = Vec::from_iter(owned.iter().map(|(group, slots)| (count(slots), *group)));
         by_size.sort_unstable();
-        let second = by_size.get(1)?.0;
-        let small = by_size.into_iter().take_while(|(slots, _)| 2 * slots <= second);
-        small.map(|(_, group)| group).find(|group| self.was_giving(*group))
+        let second = by_size.get(1).map(|(slots, _)| *slots);
+        let small = by_size.into_iter().take_while(move |(slots, _)| Some(2 * slots) <= second);
+        small.map(|(_, group)| group).filter(|group| self.was_giving(*group) && Some(*group) != self.pinned())
     }
 
     /// Whether a shard's last migration was one by which the planner took slots from it.
     fn was_giving(&self, group: GroupId) -> bool {
-        let last = self.topology.migrations.over.iter().rfind(|over| over.from == group || over.to == group);
+        let last = self.migrations.over.iter().rfind(|over| over.from == group || over.to == group);
         last.is_some_and(|over| over.from == group && over.is_arranged && over.state == State::Done)
     }
 }

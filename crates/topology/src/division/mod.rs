@@ -60,11 +60,7 @@ impl<'a> Case<'a> {
         if topology.version < version::ARRANGEMENTS || topology.shards.is_empty() || staying == 0 {
             return None;
         }
-        let wanted_shards = match shape.shards {
-            0 if topology.is_one_redis() => 1,
-            0 => staying.min(MAX_SHARDS),
-            shards => shards.min(MAX_SHARDS),
-        };
+        let wanted_shards = topology.wanted_shards(shape);
         let wanted_voters = shape.copies.min(staying);
         let owned = topology.ranges_by_shard();
         Some(Case { topology, silent, sizes, capacity, shape, wanted_shards, wanted_voters, owned })
@@ -222,6 +218,14 @@ fn split_off(ranges: &mut Ranges, mut slots: usize) -> Ranges {
 }
 
 impl Topology {
+    fn wanted_shards(&self, shape: Shape) -> usize {
+        match shape.shards {
+            0 if self.is_one_redis() => 1,
+            0 => self.at_home().count().min(MAX_SHARDS),
+            shards => shards.min(MAX_SHARDS),
+        }
+    }
+
     /// The ascending slots of each shard, also of those that have none.
     pub(crate) fn ranges_by_shard(&self) -> BTreeMap<GroupId, Ranges> {
         let mut owned = BTreeMap::from_iter(self.shards.keys().map(|shard| (*shard, Ranges::new())));

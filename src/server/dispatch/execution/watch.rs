@@ -69,7 +69,7 @@ pub fn renew_absent<'a>(
     for (place, absence) in &mut queued.absences {
         let Watched { database, key, stamp } = &mut queued.watched[*place];
         let slot = slot_of(key);
-        let first = match router.shard_of(turn, session, slot, false) {
+        let first = match router.shard_in(turn, session, *database, slot) {
             Ok(shard) => turn.shards.get(&shard.id),
             Err(Refusal::Passing(obstacle)) => return Err(Step::Retry(obstacle)),
             // The key cannot be read here any more. Routing the transaction finds out whether that is an error.
@@ -93,7 +93,7 @@ fn mark_abandoned(topology: &Topology, epoch: u64, queued: &mut Queued) {
         return;
     }
     for watched in &mut queued.watched {
-        let shard = topology.slots.owner(slot_of(&watched.key));
+        let shard = topology.owner(watched.database, slot_of(&watched.key));
         if shard.is_some_and(|shard| topology.is_abandoned_since(shard, epoch)) {
             // No key ever has this version.
             watched.stamp = KeyVersion::Present(0);

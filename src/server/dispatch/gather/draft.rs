@@ -263,11 +263,9 @@ fn make_reads_jobs(turn: &Turn<'_>, session: &Session, jobs: &mut ScriptJobs, pi
         } else {
             None
         };
-        let scripted = Scripted { requests: &[(command, args)], watched: None, slot };
-        let mut job = jobs.job(turn, session, scripted, Memory::default());
-        if let Some(databases) = &mut job.databases {
-            databases.requests.fill(piece.setting_of(step).1);
-        }
+        let (_, database) = piece.setting_of(step);
+        let scripted = Scripted { requests: &[(command, args)], watched: None, slot, database };
+        let job = jobs.job(turn, session, scripted, Memory::default());
         piece.steps[step] = PieceStep::Script(Box::new(job));
     }
 }

@@ -1,6 +1,6 @@
 //! How messages join a run. They keep the order of their requests, and follow the writes before them.
 //!
-//! With one shard, or while a run is about one slot, a message goes out when the step before it is applied. Where no later write may
+//! In a database that one shard has whole, or while a run is about one slot, a message goes out when the step before it is applied. Where no later write may
 //! overtake it on another node either, the log [has a copy](slotcast_shard::forwarding::messages). Otherwise messages are *postponed*
 //! until their turn: another shard may be slower or a slot refused, and only their connection knows when all before them is done.
 
@@ -28,14 +28,14 @@ impl Gather<'_, '_> {
     #[inline]
     pub(super) fn note_slot(&mut self, slot: Option<u16>) {
         if self.slot.take_if(|common| Some(*common) != slot).is_some() {
-            self.has_postponed |= self.turn.is_divided() && !self.pieces[0].held.is_empty();
+            self.has_postponed |= self.is_divided() && !self.pieces[0].held.is_empty();
         }
     }
 
     /// PUBLISH and SPUBLISH.
     pub(super) fn place_message(&mut self, entry: &'static Entry, args: Args<'_>) -> Option<()> {
         route_channels(self.turn, self.session, entry.command, args).ok()?;
-        if self.at.len() > MAX_BYTES || !self.mixes() && !self.turn.is_divided() {
+        if self.at.len() > MAX_BYTES || !self.mixes() && !self.is_divided() {
             return None;
         }
         self.has_postponed |= !self.mixes();
@@ -53,7 +53,7 @@ impl Gather<'_, '_> {
         {
             self.note_slot(Some(slot_of(message.channel)));
         }
-        self.has_postponed |= self.slot.is_none() && self.turn.is_divided();
+        self.has_postponed |= self.slot.is_none() && self.is_divided();
         let is_inside = piece.is_some();
         let postpones = self.postpones();
         let draft = &mut self.pieces[piece.unwrap_or(0)];
@@ -81,7 +81,7 @@ impl Gather<'_, '_> {
 
     /// Holds what the scripts of the request at hand will publish, if that has to wait for its turn.
     pub(super) fn hold_scripts_messages(&mut self) -> Option<Postponed> {
-        self.has_postponed |= self.slot.is_none() && self.turn.is_divided() && self.mixes();
+        self.has_postponed |= self.slot.is_none() && self.is_divided() && self.mixes();
         self.postpones().then(|| Postponed::new(self.jobs.caller(self.turn, self.session), Vec::new()))
     }
 
@@ -93,7 +93,7 @@ impl Gather<'_, '_> {
         };
         let steps = self.prompt_steps.min(first.logged_steps() - 1);
         self.copies.retain(|copy| copy.behind <= steps);
-        let is_needed = match self.is_undivided {
+        let is_needed = match self.is_whole {
             true => !self.copies.is_empty() || self.run.has_jobs && steps > 0,
             false => self.copies.iter().any(|copy| message_of(copy.request.as_args()).sharded),
         };

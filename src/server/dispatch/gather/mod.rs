@@ -4,6 +4,9 @@
 //! [says why it cannot](Entry::why_unbatched) or it would have to wait. That one ends the run, and is dispatched when the run has been
 //! answered. So the requests of one shard take effect in their order, those of different shards in any.
 //!
+//! With several shards a run stays in database 0 or in the numbered databases, so a SELECT from one side to the other ends it. A run in
+//! the numbered ones follows the rules of a cluster with one shard.
+//!
 //! | request | how it joins |
 //! | --- | --- |
 //! | a data command | as a step of its shard's piece: [`steps`] |
@@ -77,7 +80,8 @@ pub struct Gather<'a, 'd> {
     rules: BatchRules<'a>,
     run: Run,
     pieces: SmallVec<[Draft; 1]>,
-    is_undivided: bool,
+    /// One shard has all of the databases that it may use.
+    is_whole: bool,
     /// The request at hand in the connection's input; of a transaction, all of it so far.
     at: Range<usize>,
     /// Bytes of the units and messages of all.
@@ -109,6 +113,7 @@ impl<'a, 'd> Gather<'a, 'd> {
     ) -> Self {
         Gather {
             run: Run { is_mixed: !session.is_undisturbed(), ..Run::default() },
+            is_whole: turn.whole(session.database).is_some(),
             turn,
             session,
             router,
@@ -116,7 +121,6 @@ impl<'a, 'd> Gather<'a, 'd> {
             jobs,
             rules,
             pieces: SmallVec::new(),
-            is_undivided: turn.undivided().is_some(),
             at: 0..0,
             bytes: 0,
             open: None,
@@ -173,7 +177,8 @@ impl<'a, 'd> Gather<'a, 'd> {
 
     /// The same if that request is a read or a message which the dispatcher has not seen. `None`: no write joins it.
     pub fn submit_ahead_of_write(mut self, buf: &[u8], batch: &mut Batch, first: usize) -> Option<Run> {
-        let shard = self.router.holder(self.turn, self.session, self.turn.undivided()?).ok()?;
+        let database = self.session.database;
+        let shard = self.router.holder(self.turn, self.session, database, self.turn.whole(database)?).ok()?;
         if shard.outbound.is_relayed || self.rules.goes_alone || !self.mixes() {
             return None;
         }
@@ -248,7 +253,7 @@ impl<'a, 'd> Gather<'a, 'd> {
     /// With several shards, one that has ended its piece early leaves many gaps. Each would cost a round by itself.
     fn place_all(&mut self, buf: &[u8], batch: &mut Batch, next: usize) -> Option<()> {
         self.place_consecutive(&buf[self.at.end..], batch, next)?;
-        for (executed, gap) in self.rules.gaps.filter(|_| self.turn.is_divided())?.later_gaps() {
+        for (executed, gap) in self.rules.gaps.filter(|_| self.is_divided())?.later_gaps() {
             self.at.end += executed;
             // What has executed may have messages that wait.
             self.has_postponed = true;
@@ -300,14 +305,17 @@ impl<'a, 'd> Gather<'a, 'd> {
         if let Err(denied) = self.session.admits(entry, args) {
             return self.refuse(entry, denied.error(entry.name));
         }
-        if entry.why_unbatched(self.is_undivided).is_some() {
+        if entry.why_unbatched(self.is_whole).is_some() {
             return None;
         }
         match entry.name {
             _ if entry.session.is_none() => self.place_step(entry, prepared, buf)?,
             "multi" => self.open = Some((Box::new(Block { multi: Some(entry), ..Block::default() }), false)),
             "publish" | "spublish" => self.place_message(entry, args)?,
-            _ => self.foresee(entry, args),
+            _ => {
+                self.foresee(entry, args);
+                return (self.turn.whole(self.session.database).is_some() == self.is_whole).then_some(());
+            }
         }
         Some(())
     }
@@ -338,6 +346,11 @@ impl<'a, 'd> Gather<'a, 'd> {
         if !self.postpones() {
             self.prompt_steps = self.pieces[0].logged_steps();
         }
+    }
+
+    /// Whether its requests may be for several shards.
+    fn is_divided(&self) -> bool {
+        !self.is_whole && self.turn.is_divided()
     }
 
     /// Whether all nodes know batches of more than plain requests and scripts that may write.

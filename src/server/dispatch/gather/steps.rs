@@ -59,7 +59,7 @@ impl Gather<'_, '_> {
         let command = entry.command;
         if prepared.slot.is_none()
             && self.turn.is_standalone()
-            && let Some(afar) = fan_out(self.turn, command, args)
+            && let Some(afar) = fan_out(self.turn, self.session.database, command, args)
         {
             return if matches!(afar, Afar::Split(_)) { self.place_parts(entry, args) } else { None };
         }
@@ -82,7 +82,8 @@ impl Gather<'_, '_> {
         self.admit(piece, slot, kind, requests, None)?;
         let mut messages = None;
         if blocks || command.runs_scripts() {
-            let job = self.job(piece, Scripted { requests, watched: None, slot })?;
+            let job =
+                self.job(piece, Scripted { requests, watched: None, slot, database: self.session.database })?;
             messages = self.hold_scripts_messages();
             self.add_job(piece, holding(messages.as_ref(), job), entry);
         } else {
@@ -106,7 +107,7 @@ impl Gather<'_, '_> {
         slot: Option<u16>,
     ) -> Result<Option<(usize, Option<u16>)>, Refusal> {
         // Most requests follow a write to their shard, and need not be routed again.
-        if let Some(owner) = slot.and_then(|slot| self.turn.owner(slot))
+        if let Some(owner) = slot.and_then(|slot| self.turn.owner(self.session.database, slot))
             && let Some(piece) =
                 self.pieces.iter().position(|draft| draft.shard.id == owner && draft.has_writes)
             && self.pieces[piece].shard.keyspace.number == self.session.database
@@ -266,8 +267,8 @@ fn may_block(command: &Command, args: Args<'_>) -> Option<bool> {
 
 /// The choice of databases that stands in front of a request in the log.
 fn selection(turn: &Turn<'_>, shard: &Shard, command: &Command) -> Selection {
-    match matches!(command.run, Run::Across(..)) && turn.undivided().is_some() {
-        true => Selection { count: turn.server.context.config.startup.databases, ..shard.selection() },
+    match matches!(command.run, Run::Across(..)) && turn.whole(shard.keyspace.number).is_some() {
+        true => Selection { count: turn.databases(), ..shard.selection() },
         false if matches!(command.run, Run::Import) => {
             Selection { database: 0, count: importable_databases(turn) }
         }

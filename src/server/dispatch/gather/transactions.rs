@@ -56,13 +56,15 @@ impl Gather<'_, '_> {
     fn may_be_queued(&self, entry: &Entry, args: Args<'_>) -> bool {
         let has_slot = || matches!(needs(entry.command, args).map(Needs::closed), Ok(Needs::Slot(_)));
         let is_routed = match entry.session {
+            // It could take the run to the other side of several shards' databases.
+            Some(_) if entry.name == "select" && self.turn.is_standalone() && self.turn.is_divided() => false,
             Some(_) => route_channels(self.turn, self.session, entry.command, args).is_ok(),
-            None => self.is_undivided || has_slot(),
+            None => self.is_whole || has_slot(),
         };
         is_routed
             && !entry.at_once
             && !entry.command.flags.has(Flags::NO_MULTI)
-            && entry.why_unbatched(self.is_undivided).is_none()
+            && entry.why_unbatched(self.is_whole).is_none()
     }
 
     /// Takes the transaction that the dispatcher has planned; `None`: it has to go by itself, and `planned` is unchanged.
@@ -118,7 +120,7 @@ impl Gather<'_, '_> {
         let (shard, slot) = self.router.shard_of_all(self.turn, self.session, queued, data).ok()?;
         let shard = shard.filter(|shard| self.shares_jobs(shard))?;
         let piece = self.piece_for(shard);
-        let selections = selected_databases(self.turn, self.session, queued);
+        let selections = selected_databases(self.turn, self.session, queued, shard);
         let has_scripts = data.iter().any(|(command, _)| command.runs_scripts());
         let kind = match data.iter().any(|(command, args)| command.may_change(*args)) {
             true => Kind::Write,
@@ -127,7 +129,7 @@ impl Gather<'_, '_> {
         };
         self.admit(piece, slot, kind, data, selections.as_deref())?;
         self.pieces[piece].weigh(data);
-        let scripted = Scripted { requests: data, watched: Some(&[]), slot };
+        let scripted = Scripted { requests: data, watched: Some(&[]), slot, database: shard.keyspace.number };
         let selected = |mut job: Job| {
             if let Some((databases, selections)) = job.databases.as_mut().zip(selections.as_ref()) {
                 databases.requests.clone_from(selections);

@@ -30,7 +30,7 @@ use crate::server::SINGLE;
 use crate::server::dispatch::routing::leases::{Leases, is_fresh};
 use crate::server::dispatch::routing::moving::{has_all, has_come, is_coming};
 use crate::server::dispatch::routing::redirects::moved;
-use crate::server::dispatch::routing::standalone::{Holders, NO_REPLICA, cross_slot};
+use crate::server::dispatch::routing::standalone::{Holders, NO_REPLICA, cross_slot, database_of_all};
 use crate::server::dispatch::step::{Obstacle, Refusal};
 use crate::server::dispatch::turn::Turn;
 
@@ -67,27 +67,28 @@ impl<'a> Router<'a> {
     ) -> Result<Target<'a>, Refusal> {
         match (self.selected, slot) {
             (Some(database), Some(slot)) => Ok((Some(database), Needs::Slot(slot))),
-            _ => self.find_target(turn, session, command, args, slot),
+            _ => self.target_in(turn, session, session.database, (command, args), slot),
         }
     }
 
-    fn find_target(
+    /// The same in any database of a cluster: a transaction may select another one than its session has.
+    pub fn target_in(
         &mut self,
         turn: &Turn<'a>,
         session: &Session,
-        command: &Command,
-        args: Args<'_>,
+        database: u32,
+        (command, args): (&Command, Args<'_>),
         slot: Option<u16>,
     ) -> Result<Target<'a>, Refusal> {
         let Ok(needs) = slot.map_or_else(|| needs(command, args), |slot| Ok(Needs::Slot(slot))) else {
             return Err(Refusal::Lasting(refusal(command, args)));
         };
-        if let Some(database) = self.selected {
-            return Ok((Some(database), needs));
+        if let Some(selected) = self.selected {
+            return Ok((Some(selected), needs));
         }
         let needs = needs.closed();
         if turn.is_standalone() {
-            let holder = self.holders.for_request(turn, session, command, args, &needs)?;
+            let holder = self.holders.for_request(turn, session, database, (command, args), &needs)?;
             return Ok((Some(holder), needs));
         }
         if command.alone {
@@ -130,9 +131,7 @@ impl<'a> Router<'a> {
     ) -> Result<&'a Arc<Shard>, Refusal> {
         let Some(view) = &turn.view else { return self.selected.ok_or(Refusal::PARK) };
         if turn.is_standalone() {
-            return self
-                .holder_of(turn, session, slot)
-                .and_then(|shard| self.require_current(turn, session, shard).map(|()| shard));
+            return self.shard_in(turn, session, session.database, slot);
         }
         let shards = turn.shards;
         match route(view, slot, readonly, session.port) {
@@ -156,21 +155,38 @@ impl<'a> Router<'a> {
         }
     }
 
+    /// The shard in which a slot of any database may be read on this node.
+    pub fn shard_in(
+        &mut self,
+        turn: &Turn<'a>,
+        session: &Session,
+        database: u32,
+        slot: u16,
+    ) -> Result<&'a Arc<Shard>, Refusal> {
+        if !turn.is_standalone() {
+            return self.shard_of(turn, session, slot, false);
+        }
+        let shard = self.holders.of_slot(turn, session, database, slot)?;
+        self.require_current(turn, session, shard)?;
+        Ok(shard)
+    }
+
     /// The shard that takes a slot's writes. At the standalone port its replica need not be current for that.
     pub fn shard_for_write(
         &mut self,
         turn: &Turn<'a>,
         session: &Session,
+        database: u32,
         slot: u16,
     ) -> Result<&'a Arc<Shard>, Refusal> {
         if turn.is_standalone() {
-            self.holder_of(turn, session, slot)
+            self.holders.of_slot(turn, session, database, slot)
         } else {
             self.shard_of(turn, session, slot, false)
         }
     }
 
-    /// The one shard of a transaction's keys, and in a cluster their slot. There is no shard if it has no keys, and either no data
+    /// The one shard of a transaction's keys, in its [database](database_of_all), and in a cluster their slot. There is no shard if it has no keys, and either no data
     /// commands or a node without replicas.
     pub fn shard_of_all(
         &mut self,
@@ -181,15 +197,16 @@ impl<'a> Router<'a> {
     ) -> Result<(Option<&'a Arc<Shard>>, Option<u16>), Refusal> {
         let mut shard: Option<&'a Arc<Shard>> = None;
         let mut slot = None;
+        let database = database_of_all(turn, session, queued, data)?;
         for watched in &queued.watched {
             let of_key = slot_of(&watched.key);
-            shard = Some(self.shard_for_write(turn, session, of_key)?);
-            require_same_slot(turn, session, &mut slot, of_key)?;
+            shard = Some(self.shard_for_write(turn, session, database, of_key)?);
+            require_same_slot(turn, session, database, &mut slot, of_key)?;
         }
         for (command, args) in data {
-            let (target, needs) = self.find_target(turn, session, command, *args, None)?;
+            let (target, needs) = self.target_in(turn, session, database, (command, *args), None)?;
             if let (Some(_), Needs::Slot(of_key)) = (&target, needs) {
-                require_same_slot(turn, session, &mut slot, of_key)?;
+                require_same_slot(turn, session, database, &mut slot, of_key)?;
                 shard = target;
             }
             // A command without keys walks the shard of the others, or any.
@@ -210,29 +227,30 @@ impl<'a> Router<'a> {
     ) -> Result<(), Refusal> {
         let has_shards = turn.view.as_ref().is_some_and(|view| !view.topology.shards.is_empty());
         if has_shards && requests.iter().any(|(command, _)| command.runs_scripts()) {
-            self.shard_for_write(turn, session, 0)?;
+            self.shard_for_write(turn, session, 0, 0)?;
         }
         Ok(())
     }
 
-    /// The replica or stand-in that takes a shard's requests at the standalone port.
+    /// The replica or stand-in that takes a shard's requests in a database, at the standalone port.
     pub fn holder(
         &mut self,
         turn: &Turn<'a>,
         session: &Session,
+        database: u32,
         id: GroupId,
     ) -> Result<&'a Arc<Shard>, Refusal> {
-        self.holders.of_shard(turn, session, id)
+        self.holders.of_shard(turn, session, database, id)
     }
 
-    /// The [holder](Router::holder) of the shard that owns a slot.
+    /// The [holder](Router::holder) of the shard that has a slot of the selected database.
     pub fn holder_of(
         &mut self,
         turn: &Turn<'a>,
         session: &Session,
         slot: u16,
     ) -> Result<&'a Arc<Shard>, Refusal> {
-        self.holders.of_slot(turn, session, slot)
+        self.holders.of_slot(turn, session, session.database, slot)
     }
 
     /// Whether even the reads of a slot are relayed to its leader.
@@ -306,15 +324,16 @@ impl<'a> Router<'a> {
     }
 }
 
-/// In a cluster all keys of a transaction share one slot.
+/// In a cluster all keys of a transaction share one slot, unless one shard has all of their database.
 fn require_same_slot(
     turn: &Turn<'_>,
     session: &Session,
+    database: u32,
     slot: &mut Option<u16>,
     of_key: u16,
 ) -> Result<(), Refusal> {
     if turn.view.is_some()
-        && turn.undivided().is_none()
+        && turn.whole(database).is_none()
         && slot.replace(of_key).is_some_and(|other| other != of_key)
     {
         return Err(cross_slot(turn, session));

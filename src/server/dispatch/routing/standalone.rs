@@ -1,5 +1,7 @@
 //! Where a request of the standalone port belongs. Nothing is redirected there: a write is [forwarded](slotcast_shard::forwarding), and a
 //! read waits until this node's replica is as new as its leader's. Without a replica that could serve, all is relayed to the leader.
+//!
+//! With several shards, database 0 is routed by slots, and all numbered databases to the first shard.
 
 use std::sync::Arc;
 
@@ -7,7 +9,7 @@ use slotcast_base::id::GroupId;
 use slotcast_base::version;
 use slotcast_command::error::CommandError;
 use slotcast_command::execute::refusal;
-use slotcast_command::keys::databases::is_about_databases;
+use slotcast_command::keys::databases::{MIXED, Side, is_about_databases};
 use slotcast_command::needs::needs;
 use slotcast_command::spec::Command;
 use slotcast_keyspace::locked::Needs;
@@ -15,13 +17,16 @@ use slotcast_raft::group::Group;
 use slotcast_session::Session;
 use slotcast_session::remedy::with_remedy;
 use slotcast_session::shared::serving::FRESH;
+use slotcast_session::state::transaction::Queued;
 use slotcast_shard::Shard;
+use slotcast_shard::unit::Resolved;
 use slotcast_wire::args::Args;
 use slotcast_wire::redirect::Redirect;
 use smallvec::SmallVec;
 use tokio::time::Instant;
 
 use crate::server::dispatch::afar::Afar;
+use crate::server::dispatch::queued::selections;
 use crate::server::dispatch::step::{Obstacle, Refusal};
 use crate::server::dispatch::turn::Turn;
 use crate::server::push::mirrored::needs_mirror;
@@ -33,6 +38,9 @@ const NOT_YET: CommandError =
     CommandError::text("CLUSTERDOWN The standalone port serves once all nodes are upgraded");
 pub(crate) const NO_REPLICA: CommandError =
     CommandError::text("ERR This takes a replica of the shard on this node, and there is none");
+const FOR_ALL_SHARDS: CommandError =
+    CommandError::text("ERR This command changes all shards, and cannot be part of a transaction");
+/// Only until all nodes know [`version::WHOLE_DATABASES`].
 const DIVIDED: CommandError =
     CommandError::text("ERR The cluster has several shards now, and only database 0");
 
@@ -53,32 +61,26 @@ pub struct Holders<'a> {
 }
 
 impl<'a> Holders<'a> {
-    /// The holder for a data command.
+    /// The holder for a data command in a database.
     pub fn for_request(
         &mut self,
         turn: &Turn<'a>,
         session: &Session,
-        command: &Command,
-        args: Args<'_>,
+        database: u32,
+        (command, args): (&Command, Args<'_>),
         needs: &Needs,
     ) -> Result<&'a Arc<Shard>, Refusal> {
-        let holder = match (needs, turn.undivided()) {
-            (_, Some(only)) => self.of_shard(turn, session, only),
-            _ if is_about_databases(command, args) && !knows_layout(turn) => {
-                Err(Refusal::Passing(Obstacle::Layout))
+        let holder = match (needs, turn.whole(0)) {
+            (_, Some(only)) => self.of_shard(turn, session, database, only),
+            _ if database > 0 || is_about_databases(command, args) => {
+                self.beyond_database_zero(turn, session, database, (command, args))
             }
-            _ if command.alone => {
-                Err(needs_one_shard(turn, session, CommandError::not_in_cluster(command.name)))
-            }
-            (Needs::Slot(_), _) if is_about_databases(command, args) => {
-                Err(needs_one_shard(turn, session, refusal(command, args)))
-            }
-            (Needs::Slot(slot), _) => self.of_slot(turn, session, *slot),
+            (Needs::Slot(slot), _) => self.of_slot(turn, session, 0, *slot),
             (Needs::Everything, _) if !command.keys.is_empty() && knows_layout(turn) => {
                 Err(needs_one_shard(turn, session, refusal(command, args)))
             }
             // Scripts and functions are the same in all shards.
-            (Needs::Nothing, _) if !WALKS.contains(&command.name) => self.of_slot(turn, session, 0),
+            (Needs::Nothing, _) if !WALKS.contains(&command.name) => self.of_slot(turn, session, 0, 0),
             _ => Err(cross_slot(turn, session)),
         };
         let holder = holder?;
@@ -88,33 +90,57 @@ impl<'a> Holders<'a> {
         Ok(holder)
     }
 
-    /// The holder of the shard that owns a slot.
+    /// With several shards: the holder for a command that is in a numbered database, or names one.
+    #[inline(never)]
+    fn beyond_database_zero(
+        &mut self,
+        turn: &Turn<'a>,
+        session: &Session,
+        database: u32,
+        (command, args): (&Command, Args<'_>),
+    ) -> Result<&'a Arc<Shard>, Refusal> {
+        // The other shards fetch a text that only the first has loaded.
+        let loads_text = || command.name == "load" && args.name().eq_ignore_ascii_case(b"script");
+        let error = match (Side::of(database, command, args, turn.databases()), turn.whole(1)) {
+            (Side::Numbered(_), Some(_))
+                if is_for_all_shards(command) && command.is_write() && !loads_text() =>
+            {
+                return Err(once_known(turn, FOR_ALL_SHARDS.into()));
+            }
+            (Side::Numbered(number), Some(first)) => return self.of_shard(turn, session, number, first),
+            (Side::Both, Some(_)) => return Err(once_known(turn, MIXED.into())),
+            (_, None) if database > 0 => DIVIDED,
+            _ if command.alone => CommandError::not_in_cluster(command.name),
+            _ => refusal(command, args),
+        };
+        Err(once_known(turn, needs_one_shard(turn, session, error)))
+    }
+
+    /// The holder of the shard that has a database's keys of a slot.
     pub fn of_slot(
         &mut self,
         turn: &Turn<'a>,
         session: &Session,
+        database: u32,
         slot: u16,
     ) -> Result<&'a Arc<Shard>, Refusal> {
-        let Some(owner) = turn.owner(slot) else { return Err(Refusal::PARK) };
-        self.of_shard(turn, session, owner)
+        match turn.owner(database, slot) {
+            Some(owner) => self.of_shard(turn, session, database, owner),
+            None if database > 0 => Err(once_known(turn, needs_one_shard(turn, session, DIVIDED))),
+            None => Err(Refusal::PARK),
+        }
     }
 
-    /// The selected database of a shard's replica if that can serve, or else of its stand-in.
+    /// A database of a shard's replica if that can serve, or else of its stand-in. The shard has all of a numbered one.
     pub fn of_shard(
         &mut self,
         turn: &Turn<'a>,
         session: &Session,
+        database: u32,
         id: GroupId,
     ) -> Result<&'a Arc<Shard>, Refusal> {
-        if session.database > 0 && turn.undivided().is_none() {
-            return Err(if knows_layout(turn) {
-                needs_one_shard(turn, session, DIVIDED)
-            } else {
-                Refusal::Passing(Obstacle::Layout)
-            });
-        }
         if let Some(known) = self.chosen.iter().find(|shard| shard.id == id) {
-            return Ok(known.database(session.database));
+            return Ok(known.database(database));
         }
         let (Some(view), Some(stand_ins)) = (&turn.view, turn.stand_ins) else {
             return Err(Refusal::PARK);
@@ -135,14 +161,47 @@ impl<'a> Holders<'a> {
         let holder = turn.shards.get(&id).filter(|_| stays).filter(can_serve).or_else(|| stand_ins.get(&id));
         let holder = holder.filter(|_| view.leader(id).is_some()).ok_or(Refusal::PARK)?;
         self.chosen.push(holder);
-        Ok(holder.database(session.database))
+        Ok(holder.database(database))
     }
 }
 
-/// How a data command fans out, if it takes more than one request to one shard.
-pub fn fan_out(turn: &Turn<'_>, command: &Command, args: Args<'_>) -> Option<Afar> {
+/// The database by which a transaction is routed. With several shards its watched keys and its `data` requests are all in database 0,
+/// or all in numbered ones, whichever is selected before and after them.
+pub fn database_of_all(
+    turn: &Turn<'_>,
+    session: &Session,
+    queued: &Queued,
+    data: &[Resolved<'_>],
+) -> Result<u32, Refusal> {
+    if !turn.is_standalone() || !turn.is_divided() {
+        return Ok(session.database);
+    }
+    let selections = (queued.requests.len() > data.len()).then(|| selections(turn, session, queued));
+    let selected = selections.into_iter().flatten().chain(std::iter::repeat(session.database));
+    let of_requests = selected
+        .zip(data)
+        .map(|(database, (command, args))| Side::of(database, command, *args, turn.databases()));
+    let of_watched = queued.watched.iter().map(|watched| Side::of_database(watched.database));
+    match of_requests.chain(of_watched).reduce(Side::and) {
+        None => Ok(session.database),
+        Some(Side::Zero) => Ok(0),
+        Some(Side::Numbered(database)) => Ok(database),
+        Some(Side::Both) => Err(once_known(turn, MIXED.into())),
+    }
+}
+
+/// Whether a command means the same in every database: FLUSHALL, and those about scripts and functions.
+fn is_for_all_shards(command: &Command) -> bool {
+    command.keys.is_empty() && (command.group == "scripting" || command.name == "flushall")
+}
+
+/// How a data command in a database fans out, if it takes more than one request to one shard.
+pub fn fan_out(turn: &Turn<'_>, database: u32, command: &Command, args: Args<'_>) -> Option<Afar> {
     if command.name == "kill" {
         return Some(Afar::Kill);
+    }
+    if database > 0 && !is_for_all_shards(command) {
+        return None;
     }
     match needs(command, args).ok().filter(|_| turn.is_divided() && !command.alone)? {
         Needs::Slots(_) if command.splits => Some(Afar::Split(Vec::new())),
@@ -161,6 +220,11 @@ pub fn cross_slot(turn: &Turn<'_>, session: &Session) -> Refusal {
     } else {
         needs_one_shard(turn, session, CommandError(Redirect::CrossSlot.to_string().into()))
     }
+}
+
+/// A refusal that is due to the number of shards, once this node knows that.
+fn once_known(turn: &Turn<'_>, refusal: Refusal) -> Refusal {
+    if knows_layout(turn) { refusal } else { Refusal::Passing(Obstacle::Layout) }
 }
 
 /// Whether this node knows how many shards there are. One that has just started may have no topology, or an old one.

@@ -24,6 +24,7 @@ use slotcast_wire::args::Args;
 use crate::server::Server;
 use crate::server::dispatch::requester::Requester;
 use crate::server::dispatch::routing::Router;
+use crate::server::dispatch::routing::standalone::fan_out;
 use crate::server::dispatch::screen::failed_save::needs_working_saves;
 use crate::server::dispatch::screen::pause::is_held_back;
 use crate::server::dispatch::screen::replica_port::{as_named_replica, is_named_replica};
@@ -175,7 +176,8 @@ fn may_follow_message<'a>(
         let slot = match needs(command, args) {
             _ if command.is_write() || command.runs_scripts() || entry.unbatched.is_some() => return false,
             Ok(Needs::Slot(slot)) => slot,
-            _ if turn.undivided().is_some() => 0,
+            _ if fan_out(turn, session.database, command, args).is_some() => return false,
+            _ if turn.whole(session.database).is_some() => 0,
             _ => return false,
         };
         !router.is_relayed(turn, session, slot)

@@ -32,6 +32,8 @@ pub struct Scripted<'r> {
     pub watched: Option<&'r [(&'r [u8], KeyVersion)]>,
     /// In a cluster, the slot of the keys that the requests name.
     pub slot: Option<u16>,
+    /// The database by which they were routed.
+    pub database: u32,
 }
 
 /// A transaction's job, whose scripts put their messages among the queued ones if there are any.
@@ -54,9 +56,9 @@ pub struct ScriptJobs {
 impl ScriptJobs {
     /// Copies requests into a job.
     pub fn job(&mut self, turn: &Turn<'_>, session: &Session, scripted: Scripted<'_>, memory: Memory) -> Job {
-        let Scripted { requests, watched, slot } = scripted;
-        let selected = |count| vec![session.database; count];
-        let databases = turn.undivided().map(|_| Databases {
+        let Scripted { requests, watched, slot, database } = scripted;
+        let selected = |count| vec![database; count];
+        let databases = turn.whole(database).map(|_| Databases {
             requests: selected(requests.len()),
             watched: selected(watched.map_or(0, <[_]>::len)),
         });
@@ -86,7 +88,8 @@ impl ScriptJobs {
             Ok(Needs::Slot(slot)) => Some(slot),
             _ => turn.is_standalone().then_some(None)?,
         };
-        let scripted = Scripted { requests: &[(command, args)], watched: None, slot };
+        let scripted =
+            Scripted { requests: &[(command, args)], watched: None, slot, database: session.database };
         // A script that would have to wait by now runs as if it had come a moment earlier.
         let memory = turn
             .shards
