@@ -23,7 +23,7 @@ use slotcast_shard::apply::replica::Replica;
 use slotcast_shard::log::proposer::Proposer;
 use slotcast_shard::observer::Observer;
 use slotcast_topology::view::View;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 use crate::server::memory::budget::Budget;
 use crate::server::memory::policy::uses_following;
@@ -69,6 +69,8 @@ pub struct Hosted {
     pub groups: Arc<ArcSwap<BTreeMap<GroupId, Group>>>,
     /// The memory that they share.
     pub budget: Arc<Budget>,
+    /// Notified by a migration that waits for a shard's [records](slotcast_shard::two_phase::holds::Ledger::records) to go.
+    pub settling: Arc<Notify>,
 }
 
 impl Hosted {
@@ -88,6 +90,7 @@ impl Hosted {
             keyspaces,
             groups,
             budget,
+            settling: Arc::default(),
         }
     }
 

@@ -87,6 +87,7 @@ use crate::server::push::notifications::Notifications;
 use crate::server::push::observed::Observed;
 use crate::server::push::publisher::{Publisher, Traffic};
 use crate::server::push::redirects::Redirects;
+use crate::server::two_phase::recovery;
 use crate::server::{SINGLE, Server};
 
 /// Between two looks at the files of certificates.
@@ -238,6 +239,7 @@ fn attach(server: &Arc<Server>, hosted: &Hosted, task: &ClusterTask) {
     spawn_boxed(unknown_shards::watch(server.clone(), cluster.clone()));
     spawn_boxed(serving_watch::watch(server.context.clone(), cluster.clone()));
     spawn(Class::Control, forwarding::send(server.clone(), hosted.clone(), bus.clone()));
+    spawn(Class::Control, recovery::keep(server.clone(), hosted.settling.clone()));
     spawn_boxed(hot_keys::share(server.clone(), bus.clone()));
     spawn_boxed(follow_users(server.context.clone(), cluster.changed(), task.caught_up.clone()));
 }
@@ -369,6 +371,7 @@ impl Rooms {
             forwarded_scripts: Default::default(),
             forwarded_watches: Default::default(),
             replica_scripts: Default::default(),
+            scratch: Default::default(),
             invalidation: self.invalidation,
             publisher: self.publisher,
             monitors: Default::default(),

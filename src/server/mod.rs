@@ -19,6 +19,7 @@ pub(crate) mod recorder;
 mod rewriting;
 pub(crate) mod script;
 pub(crate) mod split;
+pub(crate) mod two_phase;
 pub(crate) mod wait;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -41,6 +42,7 @@ use slotcast_session::shared::clients::Client;
 use slotcast_session::shared::proposed::Proposed;
 use slotcast_shard::Shard;
 use slotcast_shard::asker::Asker;
+use slotcast_shard::two_phase::scratch::Scratch;
 use slotcast_topology::PortKind;
 use slotcast_topology::change::Change;
 use slotcast_wire::args::Args;
@@ -81,6 +83,8 @@ pub struct Server {
     pub forwarded_watches: Mutex<Watches>,
     /// The scripts that cluster clients have loaded at this node as a replica.
     pub replica_scripts: Sources,
+    /// Where commands over several slots execute.
+    pub scratch: Scratch,
     /// A single node's append-only log; never on in a cluster.
     pub journal: Arc<Journal>,
     /// Tracking.

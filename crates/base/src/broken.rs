@@ -53,10 +53,20 @@ pub enum Rule {
     FenceRemoved,
     /// A closed client's requests outlast an obstacle.
     ClosedClientKept,
+    /// Reads and writes pass the slots that a transaction across shards holds.
+    HoldsIgnored,
+    /// An old hold is released without asking the shard that decides.
+    ReleaseWithoutAsking,
+    /// An abort does not bar a later commit.
+    LateCommit,
+    /// The record of a commit is dropped while a hold may still ask for it.
+    RecordForgotten,
+    /// Nobody ends the holds of a coordinator that has died.
+    NoRecovery,
 }
 
 /// All of them, by the names to ask for them by.
-pub const ALL: [(&str, Rule); 21] = [
+pub const ALL: [(&str, Rule); 26] = [
     ("acknowledged-early", Rule::AcknowledgedEarly),
     ("read-without-lease", Rule::ReadWithoutLease),
     ("vote-forgotten", Rule::VoteForgotten),
@@ -78,6 +88,11 @@ pub const ALL: [(&str, Rule); 21] = [
     ("fill-unfenced", Rule::FillUnfenced),
     ("fence-removed", Rule::FenceRemoved),
     ("closed-client-kept", Rule::ClosedClientKept),
+    ("ignore-holds", Rule::HoldsIgnored),
+    ("release-without-asking", Rule::ReleaseWithoutAsking),
+    ("late-commit", Rule::LateCommit),
+    ("record-forgotten", Rule::RecordForgotten),
+    ("no-recovery", Rule::NoRecovery),
 ];
 
 /// Whether a rule is to be broken.

@@ -296,6 +296,8 @@ pub const LISTENER_TOPICS: u16 = 8;
 
 /// A client's request may have more than 1,048,576 arguments. Only the tools ask: nodes of any version apply such a request.
 pub const MANY_ARGUMENTS: u16 = 8;
+/// Transactions and commands of the standalone port span shards (`Unit::TwoPhase`), and snapshots have their holds.
+pub const TWO_PHASE_COMMIT: u16 = 8;
 
 /// For tests of upgrades: the version that a process is to understand at most, as one of an earlier release would.
 const LIMIT: &str = "SLOTCAST_VERSION";

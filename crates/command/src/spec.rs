@@ -188,6 +188,8 @@ pub struct Command {
     pub allocates: Option<AllocateFn>,
     /// The standalone port executes it slot by slot if its keys are in several shards.
     pub splits: bool,
+    /// It is refused over several slots of a divided database. A queue would else copy its lists for each element that it moves.
+    pub keeps_to_one_slot: bool,
     /// Asked before it is split, so that a fault in one part keeps all from executing.
     pub validates: Option<ValidateFn>,
     /// Why it cannot share a round of replication with the requests around it.
@@ -273,6 +275,7 @@ impl Command {
             grows: None,
             allocates: None,
             splits: false,
+            keeps_to_one_slot: false,
             validates: None,
             unbatched: None,
             version: since(name),
@@ -362,6 +365,17 @@ impl Command {
     pub const fn splits(mut self) -> Self {
         self.splits = true;
         self
+    }
+
+    /// See [`Command::keeps_to_one_slot`].
+    pub const fn in_one_slot(mut self) -> Self {
+        self.keeps_to_one_slot = true;
+        self
+    }
+
+    /// Whether the standalone port executes it over the slots of several shards.
+    pub fn may_span_shards(&self) -> bool {
+        !self.keeps_to_one_slot && !self.runs_scripts() && !self.flags.has(Flags::BLOCKING)
     }
 
     /// Says which requests are refused whole instead of being split.

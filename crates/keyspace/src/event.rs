@@ -5,6 +5,10 @@
 //! that change keys, in the order in which it happens. A value's change is called what the command's row calls it.
 //! Who listens isn't known here.
 
+use std::collections::BTreeSet;
+
+use parking_lot::Mutex;
+
 use crate::effect::Change;
 
 /// Classes of events, as `notify-keyspace-events` selects them.
@@ -37,6 +41,21 @@ pub enum Class {
 }
 
 impl Class {
+    const ALL: [Class; 12] = [
+        Class::Generic,
+        Class::String,
+        Class::Hash,
+        Class::Stream,
+        Class::Set,
+        Class::List,
+        Class::SortedSet,
+        Class::Module,
+        Class::Expired,
+        Class::Evicted,
+        Class::New,
+        Class::Miss,
+    ];
+
     /// Its letter in `notify-keyspace-events`.
     pub const fn letter(self) -> u8 {
         match self {
@@ -69,6 +88,21 @@ impl Event {
     /// An event of a command.
     pub const fn new(class: Class, name: &'static str) -> Self {
         Self { class, name }
+    }
+
+    /// One that another node has noted, by its class's letter and its name.
+    pub fn named(letter: u8, name: &[u8]) -> Option<Self> {
+        /// The names that are kept for ever. All commands together have about a hundred; further ones are not announced.
+        const MAX_NAMES: usize = 1024;
+        static NAMES: Mutex<BTreeSet<&'static str>> = Mutex::new(BTreeSet::new());
+
+        let class = Class::ALL.into_iter().find(|class| class.letter() == letter)?;
+        let name = str::from_utf8(name).ok()?;
+        let mut names = NAMES.lock();
+        if !names.contains(name) && names.len() < MAX_NAMES {
+            names.insert(String::from(name).leak());
+        }
+        Some(Self { class, name: names.get(name)? })
     }
 }
 
@@ -116,6 +150,13 @@ impl Events {
     /// What happened so far, in order.
     pub fn take(&mut self) -> Vec<Occurrence> {
         self.noted.as_mut().map(std::mem::take).unwrap_or_default()
+    }
+
+    /// Notes these in place of what has happened so far.
+    pub fn replace(&mut self, occurrences: impl Iterator<Item = Occurrence>) {
+        if let Some(noted) = &mut self.noted {
+            *noted = occurrences.collect();
+        }
     }
 
     /// Whether events are noted.

@@ -36,7 +36,7 @@ pub mod reservation;
 pub mod reserved;
 pub mod scan;
 pub mod scan_order;
-mod shift;
+pub mod shift;
 pub mod snapshot;
 pub mod territory;
 pub mod types;

@@ -67,6 +67,9 @@ pub trait Machine: Send + 'static {
     /// In a salvage: so many entries are missing before the next one; 0: a part of the snapshot is.
     fn note_gap(&mut self, _missing: u64) {}
 
+    /// An entry is left out here, as an operator has asked.
+    fn note_skip(&mut self) {}
+
     /// The threads on which it is called, and its cuts and staged states. By default Raft's own tasks do that: then every call
     /// must be short, and a panic is not [contained](crate::halt).
     fn workers(&self) -> Workers {

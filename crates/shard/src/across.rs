@@ -63,6 +63,7 @@ impl Shard {
             observer: self.observer.clone(),
             history: self.history.clone(),
             ownership: Ownership::default(),
+            holds: Arc::default(),
             departure: Default::default(),
             stamp: self.stamp.clone(),
             proposer: self.proposer.clone(),

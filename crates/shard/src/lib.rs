@@ -28,6 +28,7 @@ pub mod script;
 mod shift;
 pub mod stamp;
 pub mod stopwatch;
+pub mod two_phase;
 pub mod unit;
 
 use std::sync::Arc;
@@ -60,6 +61,7 @@ use crate::migration::departure::Departure;
 use crate::migration::ownership::Ownership;
 use crate::observer::Observer;
 use crate::stamp::Stamper;
+use crate::two_phase::holds::Holds;
 
 /// Messages of other nodes' reads that a shard executes at once. Further ones wait for their turn.
 const REMOTE_READERS: usize = 4;
@@ -76,6 +78,8 @@ pub struct Shard {
     pub history: Arc<History>,
     /// Which slots it serves.
     pub ownership: Ownership,
+    /// Which of them transactions across shards hold.
+    pub holds: Arc<Holds>,
     /// What is still to be brought over of slots that are about to leave it. Held while an entry is applied.
     pub departure: Mutex<Option<Departure>>,
     /// Its time and its seeds.
@@ -156,6 +160,7 @@ impl Shard {
             history: Arc::new(History::of(keyspace.lineage.clone(), seed)),
             keyspace,
             ownership: Ownership::default(),
+            holds: Arc::default(),
             departure: Mutex::default(),
             stamp: Arc::new(Stamper::new(clock, seed)),
             proposer: Arc::default(),
@@ -205,6 +210,18 @@ impl Shard {
     /// What stands in front of a unit for this database that names no other.
     pub fn selection(&self) -> Selection {
         Selection { database: self.keyspace.number, count: 1 }
+    }
+
+    /// Whether requests may use a slot now: it is served, and no transaction holds it.
+    #[inline]
+    pub fn admits(&self, slot: u16) -> bool {
+        self.ownership.serves(slot) && !self.holds.has(slot)
+    }
+
+    /// Of what a request needs, a slot that is not [admitted](Shard::admits).
+    #[inline]
+    pub fn unavailable(&self, needs: &Needs) -> Option<u16> {
+        self.ownership.missing(needs).or_else(|| self.holds.first_of(needs))
     }
 
     /// Locks slots for a read at `now`.

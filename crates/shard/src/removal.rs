@@ -91,7 +91,10 @@ impl Shard {
                 if occasion.repeated.is_none() && !self.ownership.serves(slot) {
                     continue; // Its next owner will see to it.
                 }
-                let Some(mut locked) = self.lock_to_remove(slot, occasion, &mut wait) else {
+                // A held part relies on the keys that it has checked.
+                let locked =
+                    if self.holds.has(slot) { None } else { self.lock_to_remove(slot, occasion, &mut wait) };
+                let Some(mut locked) = locked else {
                     if matches!(cause, Cause::Expiry) {
                         retry_later(keyspace, (slot, hash), occasion.now);
                     }

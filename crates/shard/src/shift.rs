@@ -48,7 +48,9 @@ impl Shard {
 
     fn shift_if_locked(self: &Arc<Self>, time: LogTime, shift: Shift, may_wait: bool) -> bool {
         // Frozen slots may be the target's already. It is proposed again when that is settled.
-        let Some(shifted) = time.shifted(shift).filter(|_| self.ownership.giving().is_none()) else {
+        // The same goes for held parts, which have times of their own.
+        let may_shift = self.ownership.giving().is_none() && !self.holds.is_any();
+        let Some(shifted) = time.shifted(shift).filter(|_| may_shift) else {
             return false;
         };
         // What is staged has the source's times.

@@ -43,7 +43,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::node::hosted::Hosted;
 use crate::node::migration::reconciliation::{keep_reconciled, reconcile};
-use crate::node::migration::steps::{log, submit, units_of};
+use crate::node::migration::steps::{log, settle_transactions, submit, units_of};
 use crate::server::memory::budget::{Fill, Replicas};
 
 /// The bus's service number.
@@ -261,7 +261,8 @@ impl Giver<'_> {
         departure.lends_functions = !topology.slots.ranges().iter().any(|range| range.shard == migration.to);
         let is_own =
             |slot: &u16| topology.slots.owner(*slot) == Some(migration.from) && giver.ownership.serves(*slot);
-        departure.may_empty_the_shard((0..SLOTS as u16).filter(is_own).count(), topology.version);
+        let own_slots = (0..SLOTS as u16).filter(is_own).count();
+        departure.may_empty_the_shard(own_slots, topology.version);
         let (hosted, shard) = (self.hosted, giver.clone());
         let workers = &hosted.workers;
         workers.call(move || *shard.departure.lock() = Some(departure)).await.ok_or(STOPPING)?;
@@ -279,6 +280,7 @@ impl Giver<'_> {
         // A script that commits to several shards holds this too: a freeze between its entries would void some of them.
         let exclusion = proposer.group().exclude_handovers().await;
         let (count, begun) = (frozen.iter().count(), Instant::now());
+        let is_emptied = count >= own_slots;
         log(giver, id, &TransferStep::Freeze(frozen), ANSWER).await?;
         drop(exclusion);
         if giver.ownership.giving() != Some(id) {
@@ -289,6 +291,9 @@ impl Giver<'_> {
         rest.extend_from_slice(&last);
         // Requests wait meanwhile. If something long has come just before the freeze, another attempt is better.
         let standing = match left == 0 && rest.len() <= STEP_BYTES {
+            true if is_emptied && !settle_transactions(giver, &hosted.settling, HURRY).await => {
+                Err("transactions that it has decided are not finished".into())
+            }
             true => {
                 let step =
                     TransferStep::Adopt { number, clock: giver.stamp.applied().millis(), pieces: &rest };

@@ -10,7 +10,9 @@ use slotcast_shard::log::mailbox::ReturnAddress;
 use slotcast_shard::log::piece::{Piece, PieceStep};
 use slotcast_shard::log::proposal::put_transfer;
 use slotcast_shard::migration::transfer::TransferStep;
-use tokio::time::timeout;
+use slotcast_shard::two_phase::holds::Holds;
+use tokio::sync::Notify;
+use tokio::time::{Instant, timeout};
 
 /// Brings a step into the log of a shard that this node leads, and waits until it is applied.
 pub async fn log(
@@ -20,6 +22,20 @@ pub async fn log(
     limit: Duration,
 ) -> Result<(), String> {
     submit(&Workers::default(), shard, units_of(id, step), limit).await
+}
+
+/// Waits for `limit` at most until a shard has no record of a transaction; whether it has none. A shard that gave its last slots away
+/// would end, and with it what other shards' holds have to ask.
+pub async fn settle_transactions(shard: &Shard, settling: &Notify, limit: Duration) -> bool {
+    /// Between two requests to collect the records. One collection leaves those that are still being finished.
+    const AGAIN: Duration = Duration::from_millis(5);
+    let is_settled = |holds: &Holds| holds.inspect(|ledger| ledger.records.is_empty());
+    let until = Instant::now() + limit;
+    while !is_settled(&shard.holds) && Instant::now() < until {
+        settling.notify_one();
+        let _ = timeout(AGAIN, shard.holds.until(is_settled)).await;
+    }
+    is_settled(&shard.holds)
 }
 
 /// A step as the log has it.

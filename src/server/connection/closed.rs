@@ -87,7 +87,11 @@ impl Connection {
                     || self.age() >= WATCH
                         && self.server.context.view().and_then(|view| view.leader(shard.id)) != before
             }
-            Obstacle::Fills(_) | Obstacle::Mirror(_) | Obstacle::Mirrors | Obstacle::Journal => is_long,
+            Obstacle::Fills(_)
+            | Obstacle::Hold(..)
+            | Obstacle::Mirror(_)
+            | Obstacle::Mirrors
+            | Obstacle::Journal => is_long,
             // Work would hold up all clients of a Redis, which then runs what they have sent.
             Obstacle::Script | Obstacle::Lock(_) | Obstacle::Move | Obstacle::Turn => false,
         }

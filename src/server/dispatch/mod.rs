@@ -32,6 +32,7 @@ pub mod routing;
 pub mod run;
 mod screen;
 pub mod scripts;
+mod spanning;
 pub mod step;
 mod subscribing;
 mod transaction;
@@ -87,6 +88,7 @@ use crate::server::dispatch::scripts::busy::{about_scripts, wait_for_renewal};
 use crate::server::dispatch::scripts::in_place::{InPlace, Unfinished};
 use crate::server::dispatch::scripts::replica_cache::on_replica_scripts;
 use crate::server::dispatch::scripts::{ScriptJobs, Scripted};
+use crate::server::dispatch::spanning::{plan_spanning, spanned_slot};
 use crate::server::dispatch::step::{Obstacle, Position, Refusal, Step, Task};
 use crate::server::dispatch::subscribing::{Listening, answer_message, publish};
 use crate::server::dispatch::turn::{Shards, Turn};
@@ -325,7 +327,7 @@ impl<'a> Dispatch<'a> {
                 recorder.recorded.end_request(client.session, entry.name, (client.out, mark));
             }
             // EXEC is shown behind its requests.
-            Step::Propose(_) | Step::Retry(_) | Step::Wait(Task::Transaction(_)) => {}
+            Step::Propose(_) | Step::Retry(_) | Step::Wait(Task::Transaction(_) | Task::Spanning(_)) => {}
             Step::Wait(_) => recorder.show_ahead(client.session, [(entry, args)]),
         }
     }
@@ -522,7 +524,16 @@ impl<'a> Dispatch<'a> {
         {
             return Some(Step::Wait(Task::Afar(afar)));
         }
-        on_replica_scripts(&self.turn, &mut self.client, entry, args)
+        let Self { turn, client, router, admission, .. } = self;
+        if spanned_slot(turn, client.session, client.session.database, entry.command, args).is_some() {
+            let planned =
+                plan_spanning(turn, client.session, (router, admission), &[(entry.command, args)], &[]);
+            return Some(planned.map_or_else(
+                |refusal| client.refuse(refusal),
+                |it| Step::Wait(Task::Spanning(Box::new(it))),
+            ));
+        }
+        on_replica_scripts(turn, client, entry, args)
     }
 
     /// Executes IMPORT on a single node, or proposes it. IMPORT STATUS goes through the log too, which makes it linearizable.
@@ -660,6 +671,7 @@ impl<'a> Dispatch<'a> {
     pub fn readable_shard(&mut self, slot: u16) -> Result<&'a Arc<Shard>, Refusal> {
         let shard = self.router.shard_of(&self.turn, self.client.session, slot, false)?;
         self.admission.locks().probe_slot(shard, slot)?;
+        Obstacle::hold_of(shard, &Needs::Slot(slot)).map_err(Refusal::Passing)?;
         Ok(shard)
     }
 

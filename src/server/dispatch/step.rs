@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use slotcast_base::id::GroupId;
 use slotcast_command::error::CommandError;
+use slotcast_keyspace::locked::Needs;
 use slotcast_keyspace::parking::TakenLock;
 use slotcast_session::state::transaction::Queued;
 use slotcast_session::verdict::Verdict;
@@ -17,6 +18,7 @@ use crate::server::admin::backup::Backup;
 use crate::server::dispatch::afar::Afar;
 use crate::server::memory::budget::Charge;
 use crate::server::script::caller::Postponed;
+use crate::server::two_phase::plan::{self, Layout};
 use crate::server::wait::counting::Counting;
 use crate::server::wait::place::Place;
 
@@ -35,9 +37,15 @@ pub enum Step {
 }
 
 impl Obstacle {
+    /// What keeps a read from its slots, if any is held. To be asked once the replica is known to be current, and before the read.
+    #[inline]
+    pub fn hold_of(shard: &Arc<Shard>, needs: &Needs) -> Result<(), Obstacle> {
+        shard.holds.first_of(needs).map_or(Ok(()), |slot| Err(Obstacle::Hold(shard.clone(), slot)))
+    }
+
     /// Whether the shards that were confirmed for a request stay so. One that walks several has them confirmed one by one.
     pub fn keeps_confirmations(&self) -> bool {
-        matches!(self, Obstacle::Lease(_) | Obstacle::ReadIndex(_) | Obstacle::Lock(_))
+        matches!(self, Obstacle::Lease(_) | Obstacle::ReadIndex(_) | Obstacle::Lock(_) | Obstacle::Hold(..))
     }
 }
 
@@ -75,6 +83,8 @@ pub enum Obstacle {
     Room,
     /// A script that runs for long has its keys.
     Script,
+    /// A transaction across shards holds this slot, which it reads.
+    Hold(Arc<Shard>, u16),
     /// A slow request holds one of its locks.
     Lock(TakenLock),
     /// It needs a turn of its own: replies before it wait for other nodes, or its connection is served in another way from now on.
@@ -142,6 +152,8 @@ pub enum Task {
     Afar(Afar),
     /// EXEC, where the transaction cannot execute at once.
     Transaction(Box<Planned>),
+    /// A command over several slots, at the standalone port.
+    Spanning(Box<Spanning>),
     /// An element.
     Queue(Box<Place>),
     /// A leader's script that is to run on a thread of its own.
@@ -170,4 +182,14 @@ pub enum Plan {
     Perform(Arc<Shard>, Box<Job>),
     /// As [`Task::Script`].
     Script(oneshot::Receiver<Answer>),
+    /// Its keys are of several slots.
+    Spanning(Spanning),
+}
+
+/// Requests that execute as one across slots, routed and admitted.
+pub struct Spanning {
+    pub plan: Arc<plan::Plan>,
+    pub layout: Layout,
+    /// The memory that they may take.
+    pub _charge: Option<Charge>,
 }

@@ -43,6 +43,7 @@ use crate::server::dispatch::run::Block;
 use crate::server::dispatch::scripts::busy::{held_by_script, wait_for_renewal, wait_for_script};
 use crate::server::dispatch::scripts::in_place::{InPlace, Unfinished};
 use crate::server::dispatch::scripts::{Scripted, holding};
+use crate::server::dispatch::spanning::{plan_spanning, spanned_slot, spans_slots};
 use crate::server::dispatch::step::{Obstacle, Plan, Planned, Position, Refusal, Step, Task};
 use crate::server::dispatch::subscribing::{Listening, answer_message, publish};
 use crate::server::dispatch::turn::Turn;
@@ -64,7 +65,10 @@ impl Dispatch<'_> {
         let database = client.session.transaction.selected.unwrap_or(client.session.database);
         let routed = route_channels(turn, client.session, command, args).and_then(|()| match entry.session {
             Some(_) => Ok(None),
-            None => Ok(router.target_in(turn, client.session, database, (command, args), None)?.0),
+            None => match spanned_slot(turn, client.session, database, command, args) {
+                Some(slot) => router.shard_for_write(turn, client.session, 0, slot).map(Some),
+                None => Ok(router.target_in(turn, client.session, database, (command, args), None)?.0),
+            },
         });
         let admitted = match routed {
             Ok(Some(shard)) => {
@@ -155,6 +159,10 @@ impl Dispatch<'_> {
         messages: Option<&Postponed>,
     ) -> Result<Plan, Step> {
         let Self { turn, client, router, admission, recorder, .. } = self;
+        if spans_slots(turn, client.session, queued, data) {
+            let planned = plan_spanning(turn, client.session, (router, admission), data, &queued.watched);
+            return planned.map(Plan::Spanning).map_err(|refusal| client.refuse_exec(refusal));
+        }
         let routed = router.shard_of_all(turn, client.session, queued, data);
         let (Some(shard), slot) = routed.map_err(|refusal| client.refuse(refusal))? else {
             return Err(self.execute_without_shards(queued, data, messages));
@@ -241,6 +249,7 @@ impl Dispatch<'_> {
         let data = scripted.requests;
         let watched = scripted.watched.unwrap_or_default();
         let has_scripts = data.iter().any(|(command, _)| command.runs_scripts());
+        Obstacle::hold_of(shard, &scripted.slot.map_or(Needs::Nothing, Needs::Slot)).map_err(Step::Retry)?;
         let mut bytes = Vec::new();
         let mut stopwatch = Stopwatch::start();
         // The stamp is taken first: what is read may be newer, never older.

@@ -145,6 +145,7 @@ fn look(
     priority: Priority<'_>,
 ) -> Option<Result<(Vec<Bytes>, bool), TakenLock>> {
     let mut is_final = true;
+    let mut meets_hold = false;
     let mut each = |errand| match errand {
         Errand::Index => index(server, first, group),
         Errand::Read { proto, is_stamped, is_tracked, no_touch, database, slots, requests } => {
@@ -183,7 +184,9 @@ fn look(
     for errand in errands {
         // A reply for which the answer has no room is not made, nor one that could make those before it miss their call.
         let is_full = length > MAX_JOINED || length > 0 && Instant::now() >= until;
-        let is_put_off = is_full && matches!(errand, Errand::Read { .. });
+        let is_held = begins_at_hold(first, &errand);
+        let is_put_off = is_full && matches!(errand, Errand::Read { .. }) || is_held && !is_alone;
+        meets_hold |= is_held && is_alone;
         let mut probed = probe(first, &errand, priority);
         while probed.is_err() && !is_contended() && begun.elapsed() < BRIEF_HOLD {
             std::thread::yield_now();
@@ -198,7 +201,23 @@ fn look(
         length += outcome.len();
         outcomes.push(outcome);
     }
-    Some(Ok((outcomes, is_final)))
+    Some(Ok((outcomes, is_final && !meets_hold)))
+}
+
+/// Whether an errand's first key is in a slot that a transaction holds. Alone it waits for that; otherwise its sender repeats it alone.
+fn begins_at_hold(first: &Shard, errand: &Errand<'_>) -> bool {
+    let is_held = |encoded: &&[u8]| {
+        let mut request = Request::default();
+        let needs = parse_logged(encoded, &mut request)
+            .and_then(|command| needs(command, request.args(encoded)).ok());
+        needs.is_some_and(|needs| first.holds.first_of(&needs).is_some())
+    };
+    match errand {
+        _ if !first.holds.is_any() => false,
+        Errand::Read { database: 0, requests, .. } => requests.first().is_some_and(is_held),
+        Errand::Watch(0, key) => first.holds.has(slot_of(key)),
+        _ => false,
+    }
 }
 
 /// The outcome of reads, with the position that they include.
@@ -288,6 +307,11 @@ fn read(
         let occasion = Occasion::local(shard.stamp.now(), shard.stamp.seed(), asker);
         if is_overdue(shard, (command, args), occasion.now, server.context.clock.now()) {
             return Outcome::Again.bytes();
+        }
+        if shard.holds.first_of(&needs).is_some() {
+            let is_gone = refused.len() == nth;
+            let done = Outcome::Done { index: 0, reached: nth, refused, told: Told::of(&bytes) };
+            return if is_gone { Outcome::Gone } else { done }.bytes();
         }
         let reply = &mut Reply::new(&mut bytes, proto);
         let spared =

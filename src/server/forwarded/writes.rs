@@ -11,6 +11,7 @@ use slotcast_base::version;
 use slotcast_command::error::CommandError;
 use slotcast_event_loop::class::Class;
 use slotcast_event_loop::{spawn, spawn_joined};
+use slotcast_keyspace::locked::Needs;
 use slotcast_keyspace::parking::TakenLock;
 use slotcast_raft::space::budget::Admission;
 use slotcast_session::users::login::Login;
@@ -27,6 +28,7 @@ use slotcast_shard::log::request::{may_allocate, parse_logged};
 use slotcast_shard::log::selection::Sorted;
 use slotcast_shard::script::job::Job;
 use slotcast_shard::script::renewal::ReadsBetween;
+use slotcast_shard::two_phase::step::{Part, part_of};
 use slotcast_wire::args::OwnedArgs;
 use slotcast_wire::request::Request;
 use smallvec::SmallVec;
@@ -38,6 +40,7 @@ use crate::server::dispatch::admission::disk::may_amplify;
 use crate::server::dispatch::remote::{Remote, on_behalf};
 use crate::server::dispatch::requester::aborted;
 use crate::server::dispatch::scripts::Scripted;
+use crate::server::dispatch::scripts::busy::wait_for_script;
 use crate::server::dispatch::step::{Obstacle, Position, Refusal};
 use crate::server::forwarded::limits::patience;
 use crate::server::memory::budget::Charge;
@@ -103,6 +106,10 @@ pub async fn take(
             Taken::Over(outcome) => outcome,
             Taken::Waits | Taken::Parks(_) => Outcome::Running.bytes().into(),
             Taken::LacksRoom => Outcome::NoRoom.bytes().into(),
+            // The end of the hold that it waits for may depend on another answer of this message.
+            Taken::Submitted(tag, ..) if script_until.is_none() && waits_for_holds(shard, &tag) => {
+                Outcome::Running.bytes().into()
+            }
             Taken::Submitted(tag, mut answer, script, _charge) => {
                 match (timeout_at(until, &mut answer).await, script) {
                     (Ok(Ok(PieceReply::Aside)), Some(script)) => {
@@ -125,6 +132,11 @@ pub async fn take(
         });
     }
     Some(outcomes)
+}
+
+/// Whether a batch whose replies would travel in the answer waits for held slots.
+fn waits_for_holds(shard: &Shard, tag: &Tag) -> bool {
+    tag.kept.is_some() && shard.proposer().is_some_and(|proposer| proposer.waits_for_holds(tag))
 }
 
 fn tells_reasons(shard: &Shard) -> bool {
@@ -211,6 +223,7 @@ fn submit(server: &Arc<Server>, shard: &Arc<Shard>, message: &[u8], measures: bo
             Some(_)
                 if is_plain
                     && !(measures && allocates(write.units))
+                    && !(is_limited && has_results(write.units))
                     && fits_disk(server, shard, write.units) =>
             {
                 Ok(((0..tag.units).map(|_| PieceStep::Logged).collect(), write.units))
@@ -287,6 +300,7 @@ fn has_request(units: &[u8], matches: fn(&[u8]) -> bool) -> bool {
     Units::of(units).map_while(Result::ok).any(|unit| match unit {
         Unit::Request(request) => matches(request),
         Unit::Transaction { requests, .. } => requests.into_iter().any(matches),
+        Unit::TwoPhase(body) => part_of(body).is_some_and(|part| part.all_requests().any(matches)),
         _ => false,
     })
 }
@@ -325,6 +339,7 @@ pub(super) fn examine<'w>(
         }
         false => Login::vouched_for(users, write.user).ok_or(Refusal::Lasting(UNKNOWN_USER))?,
     };
+    let has_replica = write.tag.kept.is_none();
     on_behalf(server, login, |remote| {
         let (mut steps, mut units, mut scripts) =
             (Vec::new(), Units::of(write.units), write.scripts.iter().peekable());
@@ -335,18 +350,19 @@ pub(super) fn examine<'w>(
                     let databases =
                         script.databases.iter().flat_map(|databases| &databases.requests).copied();
                     let requests = databases.chain(std::iter::repeat(0)).zip(script.requests.iter().copied());
-                    check(remote, shard, &Vec::from_iter(requests), write)
+                    check(remote, shard, &Vec::from_iter(requests), write, has_replica)
                         .and_then(|()| job(remote, shard, script))
                 }
                 None => match units.next_whole() {
                     Some((_, (_, at), Ok(Unit::Request(request)))) => {
-                        check(remote, shard, &[(at.database, request)], write)
+                        check(remote, shard, &[(at.database, request)], write, has_replica)
                     }
                     Some((_, (_, at), Ok(Unit::Transaction { requests, .. }))) => {
                         Sorted::of(at, &[], &requests)
                             .map_err(|_| Refusal::Lasting(UNREADABLE))
-                            .and_then(|sorted| check(remote, shard, &sorted.requests, write))
+                            .and_then(|sorted| check(remote, shard, &sorted.requests, write, has_replica))
                     }
+                    Some((_, _, Ok(Unit::TwoPhase(body)))) => check_part(remote, shard, part_of(body), write),
                     _ => Err(Refusal::Lasting(UNREADABLE)),
                 }
                 .map(|()| PieceStep::Logged),
@@ -363,17 +379,36 @@ pub(super) fn examine<'w>(
     })
 }
 
+/// Admits the part that a step of a transaction across shards brings. The steps without one end holds, and are never refused.
+fn check_part(
+    remote: &mut Remote<'_>,
+    shard: &Arc<Shard>,
+    part: Option<Part<'_>>,
+    write: &Write<'_>,
+) -> Result<(), Refusal> {
+    let Some(part) = part else { return Ok(()) };
+    wait_for_script(remote.turn, shard, &Needs::Slots(part.slots.iter().copied().collect()))?;
+    let requests = Vec::from_iter(part.all_requests().map(|request| (0, request)));
+    check(remote, shard, &requests, write, write.tag.kept.is_none() && part.results.is_empty())
+}
+
+/// Whether a batch stores what its sender has computed, and so could not admit.
+fn has_results(units: &[u8]) -> bool {
+    matches!(Units::of(units).next(), Some(Ok(Unit::TwoPhase(body))) if part_of(body).is_some_and(|part| !part.results.is_empty()))
+}
+
 const UNKNOWN_USER: CommandError = CommandError::text("NOPERM The shard's leader does not know this user");
 const UNREADABLE: CommandError =
     CommandError::text("ERR The shard's leader does not understand this request");
 
-/// Admits requests that execute as one, each in its database. Of those whose sender has a replica, only scripts' reservations,
+/// Admits requests that execute as one, each in its database. Of those that their sender `has_admitted`, only scripts' reservations,
 /// allocations and the disk are left to ask.
 fn check(
     remote: &mut Remote<'_>,
     shard: &Arc<Shard>,
     requests: &[(u32, &[u8])],
     write: &Write<'_>,
+    has_admitted: bool,
 ) -> Result<(), Refusal> {
     let databases = SmallVec::<[u32; 4]>::from_iter(requests.iter().map(|(database, _)| *database));
     let shard = shard.database(databases.first().copied().unwrap_or(0));
@@ -386,7 +421,7 @@ fn check(
         Vec::from_iter(parsed.iter().map(|(command, request, encoded)| (*command, request.args(encoded))));
     let Remote { turn, session, admission, .. } = remote;
     // An element that is put back has had its room, and may not fail.
-    if write.may_fail && write.tag.kept.is_some() {
+    if write.may_fail && !has_admitted {
         return admission.admit(turn, session, shard, &requests, Some(&databases), Position::Further);
     }
     admission.admit_forwarded(turn, session, shard, &requests, &databases, write.may_fail)

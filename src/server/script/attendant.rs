@@ -46,6 +46,8 @@ const ALL_SLOTS_AFTER: usize = 6;
 const HOLDING: Duration = Duration::from_millis(20);
 /// For so long it waits for room that other scripts have taken, and that evictions or their end may give back.
 const ROOM_PATIENCE: Duration = Duration::from_secs(10);
+/// For so long it keeps its slots while a transaction across shards holds one.
+const HOLD_PATIENCE: Duration = Duration::from_millis(250);
 /// Between two looks whether this node still leads what a script runs on.
 const LOOK: Duration = Duration::from_millis(100);
 
@@ -128,6 +130,18 @@ impl Movable {
     pub fn has_gone(self, Shard { ownership, .. }: &Shard) -> bool {
         !self.is_numbered && ownership.is_partial() && self.slot.is_none_or(|slot| !ownership.serves(slot))
     }
+}
+
+/// Waits until no transaction holds a slot that a script has reserved. `None`: that takes long, perhaps because the transaction waits
+/// for another of its slots. The script then gives them all back.
+async fn outwait_holds(aside: &Aside) -> Option<()> {
+    for shard in aside.led().filter(|shard| shard.holds.is_any() && !aside.job.is_numbered()) {
+        let reserved = aside.running.reserving(&shard.keyspace, |own| Vec::from_iter(own.slots()));
+        timeout(HOLD_PATIENCE, shard.holds.until(|holds| !reserved.iter().any(|slot| holds.has(*slot))))
+            .await
+            .ok()?;
+    }
+    Some(())
 }
 
 /// An error as a reply.
@@ -259,6 +273,7 @@ impl Attendant {
                 return Some(Err(busy));
             }
             self.catch_up(&aside, nth > 0).await?;
+            outwait_holds(&aside).await?;
             nth += 1;
             let error = match self.attempt(&aside, memory).await? {
                 Attempt::Wants(slots) => {

@@ -18,6 +18,7 @@ pub(crate) mod pending;
 pub(crate) mod place;
 pub(crate) mod put_back;
 mod run;
+mod spanning;
 mod splitting;
 mod transaction;
 mod verdicts;

@@ -108,6 +108,7 @@ impl Obstacle {
             // It is short, and each push would begin it anew.
             Obstacle::Rejection => Conduct { may_be_dropped: true, ..held },
             Obstacle::Leader
+            | Obstacle::Hold(..)
             | Obstacle::Journal
             | Obstacle::Layout
             | Obstacle::Mirror(_)
@@ -143,7 +144,7 @@ impl Awaited {
             Task::Transaction(planned) => Conduct {
                 has_begun: matches!(planned.plan, Plan::Script(_)),
                 // Its PUBLISH or CONFIG SET is still to come, or its FLUSHALL in other shards.
-                is_finished_first: matches!(planned.plan, Plan::Propose(..))
+                is_finished_first: matches!(planned.plan, Plan::Propose(..) | Plan::Spanning(_))
                     || planned.queued.requests.iter().any(|args| outlives_its_client(args.as_args())),
                 ..held
             },
@@ -152,7 +153,9 @@ impl Awaited {
             | Task::ProposeAll
             | Task::Aside(_)
             | Task::Session(Verdict::Sleep(_) | Verdict::Migrate(_)) => work,
-            Task::Afar(Afar::Kill | Afar::Watch | Afar::Describe) | Task::Session(_) => held,
+            Task::Afar(Afar::Kill | Afar::Watch | Afar::Describe) | Task::Session(_) | Task::Spanning(_) => {
+                held
+            }
         }
     }
 

@@ -20,6 +20,7 @@ use slotcast_shard::stopwatch::Times;
 use slotcast_tracking::ring::Ring;
 use slotcast_wire::invalidation::write_stamp;
 use slotcast_wire::position::Position;
+use slotcast_wire::slot::slot_of;
 use tokio::time::Instant;
 
 use crate::server::connection::Connection;
@@ -70,6 +71,9 @@ impl Connection {
                 };
                 (Some(shard), executed)
             }
+            Plan::Spanning(spanning) => {
+                return Box::pin(self.execute_spanning(spanning, (queued, messages), took)).await;
+            }
             Plan::Script(answer) => {
                 let Answer { bytes, ends, .. } = answer.await.unwrap_or_default();
                 (None, Some(((bytes, Some(ends)), None)))
@@ -113,9 +117,9 @@ impl Connection {
 
     /// A transaction has found a watched key changed. That may be an absent key for which no replica here has watched, and whose
     /// version has only moved with a neighbour's removal. Gives such keys their present versions, and returns whether there was one.
-    async fn renew_at_leader(&mut self, shard: &Shard, queued: &mut Queued) -> bool {
-        let is_understood =
-            self.server.context.view().is_some_and(|view| view.topology.version >= version::RELAYED_TRACKING);
+    pub(super) async fn renew_at_leader(&mut self, shard: &Shard, queued: &mut Queued) -> bool {
+        let Some(view) = self.server.context.view() else { return false };
+        let is_understood = view.topology.version >= version::RELAYED_TRACKING;
         if !self.session.port.standalone || !is_understood || self.deadlines.renewals >= MAX_RENEWALS {
             return false;
         }
@@ -125,6 +129,7 @@ impl Connection {
         for (place, watched) in queued.watched.iter_mut().enumerate() {
             if let KeyVersion::Absent(seen) = watched.stamp
                 && !watched_here.contains(&place)
+                && view.topology.owner(watched.database, slot_of(&watched.key)) == Some(shard.id)
                 && asked.len() < MAX_RENEWED
             {
                 asked.push((

@@ -226,6 +226,7 @@ impl Connection {
             }
             Task::ProposeAll => self.propose_all(pending.entry.command).await,
             Task::Transaction(planned) => self.execute(planned, &mut pending.took).await,
+            Task::Spanning(spanning) => Box::pin(self.span(spanning, &mut pending.took)).await,
             Task::Queue(place) => self.wait_in_queue(place, &mut pending.length).await,
             Task::Aside(job) => {
                 let Some((bytes, _)) = self.run_aside(job).await else { return Deferred::rejected() };
@@ -290,6 +291,11 @@ impl Connection {
                 if Box::pin(await_log(&self.server, *shard, until, |_| true)).await.is_none()
                     && Instant::now() >= until
                 {
+                    return self.give_up(name);
+                }
+            }
+            Obstacle::Hold(shard, slot) => {
+                if !Box::pin(self.wait_for_slot(shard, *slot)).await {
                     return self.give_up(name);
                 }
             }

@@ -182,7 +182,7 @@ impl ShardMachine {
             Occasion { rules: entry.rules, ..Occasion::local(entry.now, self.shard.stamp.seed(), asker) };
         if let Ok(needs) = needs(command, args).map(Needs::closed) {
             let shard = self.shard.database(database);
-            entry.refused = shard.ownership.missing(&needs);
+            entry.refused = shard.unavailable(&needs);
             if entry.refused.is_none() {
                 shard.observer.looked_up(shard.read((command, args), &needs, occasion, reply));
             }

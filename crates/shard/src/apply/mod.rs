@@ -9,4 +9,5 @@ pub mod machine;
 pub mod replica;
 pub mod samples;
 mod snapshot;
+mod two_phase;
 mod units;

@@ -80,6 +80,10 @@ impl Machine for Replica {
         self.machine.begin_era(index);
     }
 
+    fn note_skip(&mut self) {
+        self.machine.note_skip();
+    }
+
     fn workers(&self) -> Workers {
         self.workers.clone()
     }

@@ -26,6 +26,7 @@ use crate::Shard;
 use crate::forwarding::tag::Marks;
 use crate::log::parts::Unfinished;
 use crate::migration::ownership::Ownership;
+use crate::two_phase::holds::Ledger;
 
 /// What a snapshot's first chunk begins with: the form of all that follows.
 const FORMAT: u8 = 2;
@@ -35,10 +36,13 @@ const FORMAT_UNFINISHED: u8 = 3;
 const FORMAT_PARTIAL: u8 = 4;
 /// Added to any of them once the log's time has been shifted: the last setback follows the time, the lineage and the index.
 const SHIFTED: u8 = 0x80;
-/// Added if there are marks, an import or further databases: each chunk behind the unfinished entry begins with a database's number, [`MARKS`] or [`IMPORT`].
+/// Added if there are marks, an import, holds or further databases: each chunk behind the unfinished entry begins with a database's
+/// number, [`MARKS`], [`IMPORT`] or [`HOLDS`].
 const LABELLED: u8 = 0x40;
 const MARKS: u16 = u16::MAX;
 const IMPORT: u16 = u16::MAX - 1;
+/// These chunks together are a [`Ledger`].
+const HOLDS: u16 = u16::MAX - 2;
 
 const _: () = assert!(MAX_CHUNK + size_of::<u16>() <= MAX_SNAPSHOT_CHUNK);
 
@@ -82,11 +86,15 @@ pub fn write(shard: &Shard, unfinished: &Unfinished, patience: Option<Duration>)
         cut.limit_patience(patience);
     }
     let import = shard.keyspace.import.status().encode().map(|status| Ok(labelled(IMPORT, &status)));
-    let is_labelled = shard.keyspace.databases().count() > 1 || !marks.is_empty() || import.is_some();
+    let ledger = shard.holds.inspect(Ledger::encode);
+    let ledger = Vec::from_iter(ledger.chunks(MAX_CHUNK).map(|chunk| Ok(labelled(HOLDS, chunk))));
+    let is_labelled =
+        shard.keyspace.databases().count() > 1 || !marks.is_empty() || import.is_some() || !ledger.is_empty();
     let cut = marks
         .into_iter()
         .map(|chunk| Ok(labelled(MARKS, &chunk)))
         .chain(import)
+        .chain(ledger)
         .chain(Chunks { cut, is_labelled });
     let Shard { stamp, history, ownership, .. } = shard;
     let format = match (ownership.is_whole(), unfinished.bytes().is_empty()) {
@@ -130,6 +138,7 @@ pub fn stager(shard: Arc<Shard>, there: Arc<Mutex<Unfinished>>) -> Stager {
             ownership,
             marks,
             import,
+            ledger: Vec::new(),
             bytes: 0,
             keys,
         })
@@ -186,6 +195,8 @@ struct StagedShard {
     ownership: Ownership,
     marks: Marks,
     import: ImportStatus,
+    /// The bytes of its holds and records so far.
+    ledger: Vec<u8>,
     /// Of all chunks so far.
     bytes: u64,
     /// The other chunks. Gone when it is installed.
@@ -204,6 +215,10 @@ impl StagedShard {
             return match if head.is_labelled { u16::from_le_bytes(take(&mut chunk).ok()?) } else { 0 } {
                 MARKS => self.marks.restore(chunk).ok(),
                 IMPORT => ImportStatus::decode(chunk).map(|status| self.import = status).ok(),
+                HOLDS => {
+                    self.ledger.extend_from_slice(chunk);
+                    Some(())
+                }
                 database => self.keys.as_mut()?.take(database, chunk),
             };
         }
@@ -243,6 +258,7 @@ impl Staged for StagedShard {
 
     fn install(mut self: Box<Self>) -> Result<(), InstallError> {
         let Head { time, setback, lineage, index, .. } = self.head.ok_or_else(unfit)?;
+        let ledger = Ledger::decode(&self.ledger).map_err(|_| unfit())?;
         let keyspace = self.keys.take().and_then(Keys::finish).ok_or_else(unfit)?;
         *self.there.lock() = std::mem::take(&mut self.unfinished);
         self.shard.stamp.restart(time, setback);
@@ -254,6 +270,7 @@ impl Staged for StagedShard {
         self.shard.keyspace.succeed_by(keyspace);
         self.shard.keyspace.import.set(std::mem::take(&mut self.import));
         self.shard.ownership.restore(&self.ownership);
+        self.shard.holds.restore(ledger);
         self.shard.history.begin(lineage);
         self.shard.history.advance(index);
         if self.ownership.is_partial() {

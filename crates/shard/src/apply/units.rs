@@ -85,6 +85,7 @@ impl ShardMachine {
                 self.transaction(entry, (watched, requests), (selection, occasion), reply)
             }
             Ok(Unit::Answer(body)) => self.answer(entry, body, asker, reply),
+            Ok(Unit::TwoPhase(body)) => self.two_phase(entry, body, occasion, reply),
             Ok(unit) => {
                 self.unanswered(entry, unit, (selection, occasion));
                 None
@@ -151,6 +152,7 @@ impl ShardMachine {
             | Unit::Permit(_)
             | Unit::Selection(_)
             | Unit::Tag(..)
+            | Unit::TwoPhase(_)
             | Unit::Answer(_) => entry.stop_at("an unknown kind of entry".into()),
         }
     }

@@ -132,12 +132,14 @@ impl Shard {
         let (now, seed) = (self.stamp.now(), self.stamp.seed());
         let occasion = Occasion::local(now, seed, waiter.asker);
         let mut bytes = Vec::new();
+        let (command, args) = waiter.request();
+        let was_held = self.holds.is_any()
+            && needs(command, args).is_ok_and(|needs| self.holds.first_of(&needs).is_some());
         let is_served = self.serve(waiter, occasion, &mut Reply::new(&mut bytes, waiter.proto));
         let (reply, answer) = oneshot::channel();
-        let (command, args) = waiter.request();
         let has_gone = needs(command, args).is_ok_and(|needs| self.ownership.missing(&needs).is_some());
         let _ = reply.send(match is_served {
-            _ if has_gone => PieceReply::NotLeader,
+            _ if has_gone || was_held && is_served => PieceReply::NotLeader,
             true => {
                 PieceReply::Applied { bytes, transaction: None, index: 0, refused: Vec::new(), times: None }
             }

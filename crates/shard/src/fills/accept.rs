@@ -37,8 +37,8 @@ impl Shard {
         let is_written = proposer.pending_writes().may_write(key) || backlog.has(key);
         #[cfg(feature = "broken")]
         let is_written = is_written && !breaks(Rule::FillBehindWrite);
-        // In this order: a migration's freeze is a pending write until it has taken the slot away.
-        if is_written || !self.ownership.serves(slot) || self.keyspace.reserved.has(slot) {
+        // In this order: a migration's freeze or a hold is a pending write until it has taken the slot.
+        if is_written || !self.admits(slot) || self.keyspace.reserved.has(slot) {
             return None;
         }
         // The same holds for IMPORT BEGIN.

@@ -6,7 +6,7 @@
 //! the sender still learns whether the write has applied, and a copy that arrives later has no effect.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU16, Ordering::Relaxed};
+use std::sync::atomic::{AtomicU16, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -25,6 +25,7 @@ use crate::forwarding::tag::{Marks, QUESTIONS, Tag};
 use crate::forwarding::tracked::{Signatures, Tracked};
 use crate::log::mailbox::{ReturnAddress, send_all};
 use crate::log::piece::{Piece, PieceStep, outcome_timeout};
+use crate::two_phase::step::TransactionId;
 
 /// After a refusal, or a call that has failed.
 const PAUSE: Duration = Duration::from_millis(20);
@@ -66,6 +67,7 @@ pub struct Outbound {
     pub news: Notify,
     /// The [version] that all nodes know, as whoever sends has last seen it.
     pub version: AtomicU16,
+    transactions: AtomicU64,
     signatures: Signatures,
     state: Mutex<State>,
 }
@@ -168,6 +170,7 @@ impl Outbound {
             is_relayed,
             news: Notify::new(),
             version: AtomicU16::default(),
+            transactions: AtomicU64::default(),
             signatures: Signatures::default(),
             state: Mutex::default(),
         }
@@ -176,6 +179,11 @@ impl Outbound {
     /// What tells this sender from all others.
     pub fn life(&self) -> u64 {
         self.life
+    }
+
+    /// A new id for a transaction that this sender's shard is to decide. Its life differs from that of any tag.
+    pub fn next_transaction(&self) -> TransactionId {
+        TransactionId { life: !self.life, number: self.transactions.fetch_add(1, Relaxed) }
     }
 
     /// The connection whose relayed write batch this is, if it does not want to hear of its own changes and has no answer yet.
@@ -204,6 +212,11 @@ impl Outbound {
 
     /// The same with the bytes of its [logged messages](crate::forwarding::messages), if it has any.
     pub fn submit_with_messages(&self, piece: Piece, units: Vec<u8>, messages: &[u8]) {
+        self.submit_described(piece, &units, messages, &units);
+    }
+
+    /// The same where the units do not name what they read, and `described` do: a finish executes the part of its hold.
+    pub fn submit_described(&self, piece: Piece, units: &[u8], messages: &[u8], described: &[u8]) {
         let reads = piece
             .steps
             .iter()
@@ -215,7 +228,7 @@ impl Outbound {
         let is_understood = self.version.load(Relaxed) >= version::RELAYED_TRACKING;
         let is_tracked = tracks && is_understood;
         let no_touch = piece.asker.no_touch && is_understood;
-        let tracked = tracks.then(|| Box::new(Tracked::of(&piece, &units, is_tracked)));
+        let tracked = tracks.then(|| Box::new(Tracked::of(&piece, described, is_tracked)));
         if self.is_relayed && reads.clone().count() == piece.steps.len() {
             let (proto, database) = (piece.proto, piece.database);
             let bytes = Errand::Read {
@@ -250,7 +263,7 @@ impl Outbound {
             no_touch,
             may_fail: piece.asker.author.is_some() && !matches!(piece.steps[..], [PieceStep::Awaited(_)]),
             user: piece.scripts().next().map_or(&[], |job| job.caller.user()),
-            units: &units,
+            units,
             messages,
             scripts: (0..)
                 .zip(sent)

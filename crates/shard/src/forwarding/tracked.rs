@@ -14,6 +14,7 @@ use crate::forwarding::outcome::Basis;
 use crate::log::piece::{Piece, PieceStep};
 use crate::log::proposal::{Unit, Units};
 use crate::log::request::parse_logged;
+use crate::two_phase::step::part_of;
 
 /// The keys that a tracking client has read through one errand.
 pub struct Reads {
@@ -82,13 +83,20 @@ impl Tracked {
                 && let Some(command) = slotcast_command::table::row_of(args.as_args())
             {
                 note(command, args.as_args());
-            } else if let Some((_, _, Ok(Unit::Transaction { requests, .. }))) = unit {
-                for encoded in requests {
-                    if let Some(command) = parse_logged(encoded, &mut request).filter(|row| !row.is_write()) {
-                        note(command, request.args(encoded));
-                    }
+            }
+            let (requests, tracked) = match unit {
+                Some((_, _, Ok(Unit::Transaction { requests, .. }))) => (requests, Vec::new()),
+                Some((_, _, Ok(Unit::TwoPhase(body)))) => {
+                    part_of(body).map(|part| (part.requests, part.tracked)).unwrap_or_default()
+                }
+                _ => continue,
+            };
+            for encoded in requests {
+                if let Some(command) = parse_logged(encoded, &mut request).filter(|row| !row.is_write()) {
+                    note(command, request.args(encoded));
                 }
             }
+            keys.extend(tracked.into_iter().map(|key| (number, key.into())));
         }
         Tracked { keys, has_asked, signature: None }
     }

@@ -94,6 +94,9 @@ impl Shard {
         if !self.ownership.in_transit().is_empty() {
             return Err(Stop::Error("TRYAGAIN Slots of this shard are moving".into()));
         }
+        if self.holds.is_any() {
+            return Err(Stop::Error("TRYAGAIN A transaction holds slots of this shard".into()));
+        }
         let held = self.hold_all(occasion)?;
         if let Some(number) = self.filled().next() {
             return Err(Stop::Error(format!("ERR The target is not empty: database {number} has keys")));

@@ -2,6 +2,7 @@
 
 use crate::log::proposal::{Unit, Units};
 use crate::log::selection::{Selection, Sorted};
+use crate::two_phase::step::part_of;
 
 /// Bytes that the keys take in one preamble. For further keys each replica compares its own versions.
 const MAX_BYTES: usize = 512 << 10;
@@ -28,6 +29,11 @@ impl ComparedKeys {
                 }
                 Unit::Effects(effects) => {
                     found.add_requests(selection, &effects.requests().unwrap_or_default())
+                }
+                Unit::TwoPhase(body) => {
+                    for (key, _) in part_of(body).into_iter().flat_map(|part| part.watched) {
+                        found.add(0, Some(key));
+                    }
                 }
                 _ => {}
             }

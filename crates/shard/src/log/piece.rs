@@ -19,6 +19,7 @@ use crate::forwarding::tag::Tag;
 use crate::log::condition::Condition;
 use crate::log::mailbox::ReturnAddress;
 use crate::script::job::{Job, Performed};
+use crate::two_phase::turnstile::Claim;
 
 /// How long a proposed write is waited for before it is answered with UNCERTAIN.
 pub const OUTCOME_TIMEOUT: Duration = Duration::from_secs(5);
@@ -84,6 +85,8 @@ pub struct Piece {
     pub reply: ReturnAddress,
     /// Set by the proposer: its keys take no early fill for as long as it lives.
     pub guard: Option<WriteGuard>,
+    /// Set by the proposer: later pieces for its slots wait for as long as it lives.
+    pub claim: Option<Box<Claim>>,
 }
 
 impl Piece {
@@ -102,6 +105,7 @@ impl Piece {
             steps,
             reply,
             guard: None,
+            claim: None,
         }
     }
 

@@ -21,6 +21,7 @@
 //!         | 15 | length u32 | unseen u64 | shifts u64   the rest of the entry is void if one from `unseen` on precedes it (see `condition`)
 //!         | 17 | length u32                   all absent keys get another version (see `fills/fence`)
 //!         | 19 | length u32 | (version u32 | key)*   as 8, and also those whose version lags a little
+//!         | 20 | length u32 | step            of a transaction across shards (see `two_phase/step`)
 //! transaction = watched u32 | (kind u8 | version u32 | key)* | requests u32 | (length u32 | request)*
 //! key     = length u32 | bytes
 //! ```
@@ -48,6 +49,7 @@ use crate::forwarding::outcome::Told;
 use crate::forwarding::tag::Tag;
 use crate::log::selection::Selection;
 use crate::migration::transfer::TransferStep;
+use crate::two_phase::step::TwoPhaseStep;
 
 /// Of entries that all nodes know; 2 and 7 are those of [parts](crate::log::parts).
 const FORM_1: u8 = 1;
@@ -84,6 +86,7 @@ pub(crate) const READS_BETWEEN: u8 = 16;
 const FENCE: u8 = 17;
 const PREAMBLE: u8 = 18;
 const EVICT_UP_TO: u8 = 19;
+const TWO_PHASE: u8 = 20;
 /// Among the slots of [`Unit::Unchanged`], this bit makes a number that of a database.
 pub const DATABASE_BIT: u16 = 1 << 15;
 const HEADER: usize = 1 + 8 + 8;
@@ -147,6 +150,8 @@ pub enum Unit<'a> {
     Tag(Tag, &'a [u8]),
     /// What its sender is to answer for one step: see [`read_answer`](crate::forwarding::outcome::read_answer).
     Answer(&'a [u8]),
+    /// A [`TwoPhaseStep`] of a transaction across shards.
+    TwoPhase(&'a [u8]),
 }
 
 /// The writes that a script has called: a transaction that has its own time and seed.
@@ -331,6 +336,19 @@ pub fn put_transfer(id: TransferId, step: &TransferStep<'_>, out: &mut Vec<u8>) 
     put_unit(if step.is_vital() { VITAL_TRANSFER } else { TRANSFER }, out, |out| step.put(id, out));
 }
 
+/// A step of a transaction across shards, as a unit.
+pub fn two_phase_unit(step: &TwoPhaseStep<'_>) -> Vec<u8> {
+    let mut out = Vec::new();
+    put_unit(TWO_PHASE, &mut out, |out| step.put(out));
+    out
+}
+
+/// Whether a forwarded batch may be such a step. Every write is asked, so it decodes nothing.
+#[inline]
+pub fn is_tagged_two_phase(units: &[u8]) -> bool {
+    units.first() == Some(&TAG) && units.get(UNIT_HEAD + Tag::LENGTH) == Some(&TWO_PHASE)
+}
+
 /// Appends a unit as it was read.
 pub fn put(unit: &Unit<'_>, out: &mut Vec<u8>) {
     match unit {
@@ -352,6 +370,7 @@ pub fn put(unit: &Unit<'_>, out: &mut Vec<u8>) {
         Unit::Selection(selection) => put_unit(SELECTION, out, |out| out.extend(selection.bytes())),
         Unit::Tag(tag, messages) => put_tag_with_messages(tag, messages, out),
         Unit::Answer(body) => put_unit(ANSWER, out, |out| out.extend_from_slice(body)),
+        Unit::TwoPhase(body) => put_unit(TWO_PHASE, out, |out| out.extend_from_slice(body)),
         Unit::Transfer(step) => put_unit(VITAL_TRANSFER, out, |out| out.extend_from_slice(step)),
     }
 }
@@ -504,6 +523,7 @@ fn read_unit<'a>(from: &mut &'a [u8]) -> Result<Unit<'a>, Malformed> {
         SELECTION if understood() >= version::FORWARDING => Selection::read(body).map(Unit::Selection),
         TAG if understood() >= version::FORWARDING => Ok(Unit::Tag(Tag::read(&mut body)?, body)),
         ANSWER if understood() >= version::FORWARDING => Ok(Unit::Answer(body)),
+        TWO_PHASE if understood() >= version::TWO_PHASE_COMMIT => Ok(Unit::TwoPhase(body)),
         TRANSFER | VITAL_TRANSFER => Ok(Unit::Transfer(body)),
         _ => Err(Malformed),
     }

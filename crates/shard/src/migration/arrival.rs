@@ -21,7 +21,7 @@ use crate::migration::transfer::{Piece, TransferStep, read_step};
 use crate::unit::Resolved;
 
 impl Shard {
-    /// Whether the log's next unit is refused, and for which slot: one that it needs has gone, or is not here yet. What
+    /// Whether the log's next unit is refused, and for which slot: one that it needs has gone, is not here yet, or is held. What
     /// removes all keys waits until it is known whose frozen slots are, and has those not come that are on their way here:
     /// it was said to their giver too, or will be. Each request comes with its database, of `count`; numbered ones never move.
     pub(crate) fn refused<'r>(
@@ -30,7 +30,7 @@ impl Shard {
         count: u32,
         occasion: Occasion,
     ) -> Option<u16> {
-        if occasion.repeated.is_some() || !self.ownership.is_partial() {
+        if occasion.repeated.is_some() || !self.ownership.is_partial() && !self.holds.is_any() {
             return None;
         }
         let requests = requests.into_iter().filter_map(|(database, (command, args))| {
@@ -39,7 +39,7 @@ impl Shard {
             (!stays).then_some((command, args))
         });
         if requests.clone().any(|request| sweeps(&[request])) {
-            if self.ownership.giving().is_some() {
+            if self.ownership.giving().is_some() || self.holds.is_any() {
                 return Some(0);
             }
             if let Some(id) = self.ownership.taking() {
@@ -47,7 +47,7 @@ impl Shard {
             }
         }
         let each = requests.filter_map(|(command, args)| needs_of(command, args).ok());
-        each.map(Needs::closed).find_map(|needs| self.ownership.missing(&needs))
+        each.map(Needs::closed).find_map(|needs| self.unavailable(&needs))
     }
 
     /// Drops what a transfer has brought so far.
@@ -73,6 +73,8 @@ impl ShardMachine {
             TransferStep::Take { .. } | TransferStep::Adopt { .. } if keyspace.import.is_active() => {
                 self.shard.refuse_transfer(id);
             }
+            // A held part has to execute here.
+            TransferStep::Freeze(slots) if slots.iter().any(|slot| self.shard.holds.has(slot)) => {}
             TransferStep::Freeze(slots) => {
                 let (is_frozen, staged) = ownership.freeze(id, &slots);
                 keyspace.vacate(staged.iter());

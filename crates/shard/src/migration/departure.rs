@@ -6,7 +6,7 @@
 //!
 //! A large slot is not copied at once: a [`LargeCopy`] writes it as it was, while the entries behind it wait here.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
@@ -240,6 +240,31 @@ impl Departure {
         {
             requests.iter().for_each(|request| self.explain(keyspace, slot, *request, executed));
             self.put(keyspace, (slot, keyspace.version(slot)), unit, executed);
+        }
+    }
+
+    /// Notes requests of one slot each that have just been executed as one. `executed` tells how each of them was.
+    pub fn note_each<'a>(
+        &mut self,
+        keyspace: &Keyspace,
+        encoded: &[&[u8]],
+        requests: &[Request<'_>],
+        executed: impl Fn(usize) -> Occasion<'a>,
+    ) {
+        let leaving = |(nth, (command, args)): (usize, &Request<'_>)| match needs(command, *args) {
+            Ok(Needs::Slot(slot)) if command.may_change(*args) && self.slots.contains(slot) => {
+                Some((slot, nth))
+            }
+            _ => None,
+        };
+        let writes = Vec::from_iter(requests.iter().enumerate().filter_map(leaving));
+        let last_of = BTreeMap::from_iter(writes.iter().copied());
+        for (slot, nth) in writes {
+            // Only the last write of a slot leaves the version that the slot has now.
+            let version = if last_of[&slot] == nth { keyspace.version(slot) } else { 0 };
+            if self.make_room() {
+                self.put(keyspace, (slot, version), &Unit::Request(encoded[nth]), executed(nth));
+            }
         }
     }
 

@@ -99,6 +99,12 @@ impl Draft {
         self.shard.serves(self.selection.database, slot, self.head.rules)
     }
 
+    /// Whether it does, and no transaction holds the slot.
+    #[inline]
+    pub fn admits(&self, slot: u16) -> bool {
+        self.serves(slot) && (self.selection.database > 0 || !self.shard.holds.has(slot))
+    }
+
     /// Whether no move of a slot concerns the selected database.
     pub fn is_pinned(&self) -> bool {
         self.selection.database > 0 && self.head.rules >= version::WHOLE_DATABASES
@@ -503,18 +509,19 @@ impl Shard {
     /// On a leader: whether a script would still see what it has seen.
     pub(crate) fn fulfills(&self, condition: &Condition) -> bool {
         condition.import_switches == self.keyspace.import.switches()
+            && (!self.holds.is_any() || self.admits_all(condition))
             && self.is_unchanged(condition.shifts, &condition.slots, condition.rules)
     }
 
-    /// Whether it serves all slots of a condition.
-    pub(crate) fn serves_all(&self, condition: &Condition) -> bool {
+    /// Whether it serves all slots of a condition, and no transaction holds any.
+    pub(crate) fn admits_all(&self, condition: &Condition) -> bool {
         let mut database = 0;
         condition.slots.iter().all(|(slot, _)| {
             if slot & DATABASE_BIT != 0 {
                 database = u32::from(slot & !DATABASE_BIT);
                 return true;
             }
-            self.serves(database, *slot, condition.rules)
+            self.serves(database, *slot, condition.rules) && (database > 0 || !self.holds.has(*slot))
         })
     }
 

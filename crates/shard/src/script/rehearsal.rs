@@ -59,6 +59,7 @@ impl Shard {
     pub fn attach(self: &Arc<Self>, proposer: Arc<Proposer>) {
         let shard = Arc::downgrade(self);
         proposer.rehearser.get_or_init(|| shard);
+        proposer.contended.get_or_init(|| (self.holds.clone(), self.keyspace.clone()));
         self.proposer.store(Some(proposer));
     }
 
@@ -151,7 +152,7 @@ impl Rehearse for Shard {
         proposal::begin(head.rules, head.time, head.seed, &mut entry);
         let condition = rehearsal.draft.condition();
         // A watched key's slot may have gone.
-        condition.put(if self.serves_all(&condition) { unseen } else { VOID }, &mut entry);
+        condition.put(if self.admits_all(&condition) { unseen } else { VOID }, &mut entry);
         entry.extend_from_slice(&rehearsal.units);
         proposal::mark(&mut entry, &rehearsal.units[rehearsal.last_piece..]);
         rehearsal.end(true);
@@ -282,7 +283,7 @@ impl Rehearsal {
         let mut finds = false;
         for key in &awaited.keys {
             let slot = slot_of(key);
-            let is_free = self.draft.serves(slot) && !shard.keyspace.reserved.has(slot);
+            let is_free = self.draft.admits(slot) && !shard.keyspace.reserved.has(slot);
             if !is_free || !job.only_reads() && shard.waiters.has_competitor(key, &awaited) {
                 return true;
             }
@@ -363,9 +364,9 @@ impl Rehearsal {
             // What has come for several slots is refused whole if one has gone, and was not routed by them.
             let is_foreseen = match self.slots {
                 None => {
-                    !shard.ownership.is_partial()
+                    !shard.ownership.is_partial() && !shard.holds.is_any()
                         || self.draft.is_pinned()
-                        || slots_of(&needs).all(|slot| shard.ownership.serves(slot)) && requests.len() == 1
+                        || slots_of(&needs).all(|slot| shard.admits(slot)) && requests.len() == 1
                 }
                 Some(_) => matches!(needs, Needs::Slot(_)) || selection.database > 0,
             };
@@ -412,12 +413,12 @@ impl Rehearsal {
 
     fn concerns(&self, slot: u16) -> bool {
         self.slots.as_ref().is_none_or(|slots| slots.contains(&slot) && !self.draft.is_pinned())
-            && self.draft.serves(slot)
+            && self.draft.admits(slot)
     }
 
     /// Runs a script; what it is in its piece then. The replies of a forwarded one go into the entry.
     fn script(&mut self, job: Job, (asker, proto): (Asker, Proto), is_forwarded: bool) -> PieceStep {
-        match job.slot.filter(|slot| !self.draft.shard.ownership.serves(*slot)) {
+        match job.slot.filter(|slot| !self.draft.shard.admits(*slot)) {
             Some(slot) if !is_forwarded => return PieceStep::Refused(slot),
             None => {}
             Some(_) => return PieceStep::Cut,
@@ -499,7 +500,7 @@ impl Texts for InSlot<'_> {
 impl InSlot<'_> {
     fn check(&self, needs: &Needs) -> Result<(), Halt> {
         let shard = &self.draft.shard;
-        let is_free = |slot| self.draft.serves(slot) && !shard.keyspace.reserved.has(slot);
+        let is_free = |slot| self.draft.admits(slot) && !shard.keyspace.reserved.has(slot);
         let may_run = match (needs, self.slot) {
             (Needs::Slot(slot), Some(own)) => *slot == own,
             (Needs::Slot(_) | Needs::Slots(_), None) => self.is_whole && slots_of(needs).all(is_free),

@@ -211,6 +211,11 @@ impl Twins {
 }
 
 impl Topology {
+    /// Whether a shard has been and is no more. One that is newer than this topology has not ended.
+    pub fn has_ended(&self, shard: GroupId) -> bool {
+        !self.shards.contains_key(&shard) && shard < self.free_group()
+    }
+
     /// A number that no shard has, nor had one that gave or took slots.
     fn free_group(&self) -> GroupId {
         let shards = self.shards.keys().next_back().copied();

@@ -79,6 +79,10 @@ pub fn queue_up(
         }
         router.require_current(turn, session, shard)?;
     }
+    // A pop waits in the log's queue instead.
+    if !command.is_write() {
+        Obstacle::hold_of(shard, needs).map_err(Refusal::Passing)?;
+    }
     let fixed = with_last_ids(command, args, &shard.lock(needs, shard.stamp.now()));
     if router.leases().is_revoked(turn, shard) {
         return Err(Refusal::Passing(Obstacle::Lease(shard.clone())));

@@ -80,6 +80,7 @@ impl Executor {
         if turn.view.is_some() && is_overdue(shard, request, occasion.now, turn.now) {
             return Err(Obstacle::Rejection);
         }
+        Obstacle::hold_of(shard, needs)?;
         let reply = &mut client.reply();
         let lookups = shard.read(request, needs, occasion, reply);
         // Checked after the read: a slot that is still here was here during the read.

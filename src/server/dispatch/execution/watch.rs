@@ -37,6 +37,9 @@ pub fn watch_keys<'a>(
         if let Err(taken) = locks.probe_slot(shard, slot) {
             return taken.into();
         }
+        if let Err(hold) = Obstacle::hold_of(shard, &Needs::Slot(slot)) {
+            return Step::Retry(hold);
+        }
         let locked = shard.lock(&Needs::Slot(slot), turn.time_of(shard));
         let stamp = locked.stamp(key);
         let absence = Absence::watch(&shard.keyspace, &locked, key);

@@ -21,6 +21,7 @@ use crate::server::dispatch::import::importable_databases;
 use crate::server::dispatch::routing::standalone::fan_out;
 use crate::server::dispatch::run::Placement;
 use crate::server::dispatch::scripts::{Scripted, holding};
+use crate::server::dispatch::spanning::spanned_slot;
 use crate::server::dispatch::step::{Position, Refusal};
 use crate::server::dispatch::turn::Turn;
 use crate::server::split::Split;
@@ -62,6 +63,11 @@ impl Gather<'_, '_> {
             && let Some(afar) = fan_out(self.turn, self.session.database, command, args)
         {
             return if matches!(afar, Afar::Split(_)) { self.place_parts(entry, args) } else { None };
+        }
+        if prepared.slot.is_none()
+            && spanned_slot(self.turn, self.session, self.session.database, command, args).is_some()
+        {
+            return None;
         }
         if command.flags.has(Flags::BLOCKING) && longest_wait(args).is_err() {
             // It fails whatever its keys hold, so it can be put off.

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use slotcast_command::error::CommandError;
 use slotcast_command::script::run::{Memory, Progress, Setting};
+use slotcast_keyspace::locked::Needs;
 use slotcast_keyspace::reservation::Reservation;
 use slotcast_session::Session;
 use slotcast_shard::Shard;
@@ -75,6 +76,9 @@ impl InPlace<'_> {
         let shows_overdue_key = |request: &Resolved<'_>| is_overdue(shard, *request, occasion.now, turn.now);
         if turn.view.is_some() && scripted.requests.iter().any(shows_overdue_key) {
             return Err(Unfinished::Step(Step::Retry(Obstacle::Rejection)));
+        }
+        if let Err(hold) = Obstacle::hold_of(shard, &scripted.slot.map_or(Needs::Nothing, Needs::Slot)) {
+            return Err(Unfinished::Step(Step::Retry(hold)));
         }
         let time = match turn.view {
             None => ON_ITS_THREAD.min(turn.server.context.config.live().busy_reply_threshold).max(ALLOWANCE),

@@ -13,6 +13,7 @@
 //! buffers.
 
 mod fills;
+mod holds;
 
 use std::collections::VecDeque;
 use std::sync::{Arc, OnceLock, Weak};
@@ -27,6 +28,7 @@ use slotcast_base::version;
 use slotcast_event_loop::class::Class;
 use slotcast_event_loop::spawn;
 use slotcast_event_loop::stage::Stage;
+use slotcast_keyspace::Keyspace;
 use slotcast_raft::group::Group;
 use slotcast_raft::machine::Local;
 use slotcast_raft::proposal::{Outcome, Proposal};
@@ -52,6 +54,8 @@ use crate::log::selection::Selection;
 use crate::log::vacancies::{Candidate, UnderWay, WriteSet, may_confirm};
 use crate::migration::ownership::Progress;
 use crate::stamp::Stamper;
+use crate::two_phase::holds::Holds;
+use crate::two_phase::turnstile::Turnstile;
 
 /// Parts of a long piece on their way at once.
 const PARTS_IN_FLIGHT: usize = 3;
@@ -109,6 +113,9 @@ pub struct Proposer {
     view: Arc<ArcSwap<View>>,
     queue: Mutex<Queue>,
     under_way: Mutex<UnderWay>,
+    turnstile: Turnstile,
+    /// Its shard's holds, and the keyspace in which scripts reserve slots.
+    pub(crate) contended: OnceLock<(Arc<Holds>, Arc<Keyspace>)>,
     /// Wakes its task.
     news: Arc<Notify>,
     /// Its shard.
@@ -205,6 +212,8 @@ impl Proposer {
             view,
             queue,
             under_way: Mutex::default(),
+            turnstile: Turnstile::default(),
+            contended: OnceLock::new(),
             news: news.clone(),
             rehearser: OnceLock::new(),
         });
@@ -243,6 +252,13 @@ impl Proposer {
 
     fn queue_up(&self, mut piece: Piece, units: Vec<u8>) {
         self.guard(&mut piece, &units);
+        match self.holds_before(&units) {
+            Some(holds) => self.enter_turnstile(holds, piece, units),
+            None => self.enqueue(piece, units),
+        }
+    }
+
+    fn enqueue(&self, piece: Piece, units: Vec<u8>) {
         let has_scripts = piece.scripts().next().is_some();
         match self.is_long(&units) && !has_scripts {
             true => self.queue_long(piece, units),
@@ -279,6 +295,13 @@ impl Proposer {
     /// Takes pieces with a unit each, in front of the writes that wait. Long ones go in parts, behind other long ones.
     pub fn submit_first(self: &Arc<Self>, mut pieces: Vec<(Piece, Vec<u8>)>) {
         pieces.iter_mut().for_each(|(piece, units)| self.guard(piece, units));
+        if let Some(holds) = self.holds_before(&[]) {
+            for (piece, units) in
+                pieces.extract_if(.., |(piece, units)| self.turnstile.would_wait(holds, piece, units))
+            {
+                self.enter_turnstile(holds, piece, units);
+            }
+        }
         let long = pieces.extract_if(.., |(_, units)| self.is_long(units));
         long.for_each(|(piece, units)| self.queue_long(piece, units));
         let mut queue = self.queue.lock();
@@ -571,8 +594,9 @@ async fn propose_when_due(proposer: Weak<Proposer>, news: Arc<Notify>) {
         if let Some((batch, _)) = proposer.fills.due().filter(|(_, due)| *due <= now) {
             proposer.hurry_fills(batch);
         }
-        let due =
-            proposer.propose_next(now).into_iter().chain(proposer.fills.due().map(|(_, due)| due)).min();
+        let next_look = proposer.advance_turnstile(now);
+        let due = [proposer.propose_next(now), proposer.fills.due().map(|(_, due)| due), next_look];
+        let due = due.into_iter().flatten().min();
         drop(proposer);
         match due {
             Some(due) if due <= now => yield_now().await,

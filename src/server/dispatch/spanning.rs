@@ -1,0 +1,91 @@
+//! Which requests of the standalone port span the slots of database 0's shards, and their routing and admission as one
+//! [plan](crate::server::two_phase::plan).
+
+use std::sync::Arc;
+
+use slotcast_base::version;
+use slotcast_command::keys::databases::Side;
+use slotcast_command::needs::needs;
+use slotcast_command::spec::Command;
+use slotcast_keyspace::locked::Needs;
+use slotcast_session::Session;
+use slotcast_session::state::transaction::{Queued, Watched};
+use slotcast_shard::Shard;
+use slotcast_shard::unit::Resolved;
+use slotcast_wire::args::Args;
+use slotcast_wire::slot::slot_of;
+
+use crate::server::dispatch::admission::Admission;
+use crate::server::dispatch::routing::Router;
+use crate::server::dispatch::routing::standalone::database_of_all;
+use crate::server::dispatch::step::{Position, Refusal, Spanning};
+use crate::server::dispatch::turn::Turn;
+use crate::server::two_phase::plan::{Planner, measure};
+
+/// Whether this client's requests can span shards now.
+fn is_offered(turn: &Turn<'_>) -> bool {
+    turn.is_standalone() && turn.is_divided() && turn.rules() >= version::TWO_PHASE_COMMIT
+}
+
+/// A slot of a request in `database`, if that has several and is executed across them.
+pub fn spanned_slot(
+    turn: &Turn<'_>,
+    session: &Session,
+    database: u32,
+    command: &Command,
+    args: Args<'_>,
+) -> Option<u16> {
+    if database > 0 || !is_offered(turn) || !command.may_span_shards() {
+        return None;
+    }
+    let Ok(Needs::Slots(slots)) = needs(command, args) else { return None };
+    let is_possible = Side::of(0, command, args, turn.databases()) == Side::Zero
+        && !turn.is_too_new(session, command, args);
+    slots.first().copied().filter(|_| is_possible)
+}
+
+/// Whether a transaction has keys in several slots of database 0, and nothing that needs one shard.
+pub fn spans_slots(turn: &Turn<'_>, session: &Session, queued: &Queued, data: &[Resolved<'_>]) -> bool {
+    if !is_offered(turn) || data.iter().any(|(command, _)| command.runs_scripts()) {
+        return false;
+    }
+    let mut first = None;
+    let mut is_further = |slot: u16| *first.get_or_insert(slot) != slot;
+    let spans = queued.watched.iter().any(|watched| is_further(slot_of(&watched.key)))
+        || data.iter().any(|(command, args)| match needs(command, *args) {
+            Ok(Needs::Slot(slot)) => is_further(slot),
+            needs => matches!(needs, Ok(Needs::Slots(_))),
+        });
+    spans && matches!(database_of_all(turn, session, queued, data), Ok(0))
+}
+
+/// Routes and admits requests that execute as one across slots.
+pub fn plan_spanning<'a>(
+    turn: &Turn<'a>,
+    session: &mut Session,
+    (router, admission): (&mut Router<'a>, &mut Admission),
+    requests: &[Resolved<'_>],
+    watched: &[Watched],
+) -> Result<Spanning, Refusal> {
+    // They may have been queued while one shard had all keys.
+    for &(command, args) in requests {
+        if spanned_slot(turn, session, 0, command, args).is_none() {
+            router.target_in(turn, session, 0, (command, args), None)?;
+        }
+    }
+    let bytes = measure(requests, watched)?;
+    let holder_of = |slot| router.shard_for_write(turn, session, 0, slot).map(Arc::<Shard>::clone);
+    let (plan, layout) =
+        Planner::new(holder_of, session.tracking.remembers()).plan(requests, watched, bytes)?;
+    let gathered = Vec::from_iter(plan.gathered.iter().map(|(command, args)| (*command, args.as_args())));
+    for (nth, share) in plan.shares.iter().enumerate() {
+        let mut requests = share.resolved();
+        // Their results are admitted by each shard's leader, once they are known.
+        if nth + 1 == plan.shares.len() {
+            requests.extend(&gathered);
+        }
+        admission.admit(turn, session, &share.holder, &requests, None, Position::First)?;
+    }
+    drop(gathered);
+    Ok(Spanning { plan: Arc::new(plan), layout, _charge: admission.take_charge(turn) })
+}

@@ -1,0 +1,262 @@
+//! How requests that execute as one are divided among the shards, and their replies put together again.
+//!
+//! A request within one slot executes in its shard, and so does each part of one that may be split. Any other request over several
+//! slots is *gathered*: it executes on its coordinator's [scratch keyspace](slotcast_shard::two_phase::scratch). So do all other
+//! requests for those slots, since they must see its effects and it theirs.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use slotcast_base::id::GroupId;
+use slotcast_command::error::CommandError;
+use slotcast_command::needs::needs;
+use slotcast_command::spec::Command;
+use slotcast_keyspace::locked::Needs;
+use slotcast_keyspace::memory::slot::KeyVersion;
+use slotcast_session::state::transaction::Watched;
+use slotcast_shard::Shard;
+use slotcast_shard::two_phase::scratch::{MAX_BYTES, Results};
+use slotcast_shard::two_phase::step::{Notification, Part};
+use slotcast_shard::unit::Resolved;
+use slotcast_wire::args::{Args, OwnedArgs};
+use slotcast_wire::reply::{Proto, Reply};
+use slotcast_wire::slot::slot_of;
+
+use crate::server::split::Split;
+
+/// Keys that a transaction across shards names at most, each as often as it does. Its slots are held until all have executed.
+const MAX_KEYS: usize = 200_000;
+
+/// For a transaction or a command beyond [`MAX_KEYS`] or [`MAX_BYTES`].
+pub const TOO_LARGE: CommandError = CommandError::text(
+    "ERR Over several slots a transaction or command can name 200,000 keys, and send or copy 32 MiB. \
+     Use smaller ones, one hash tag or a numbered database",
+);
+
+/// What one shard has to do.
+pub struct Share {
+    /// The replica or stand-in that takes its steps.
+    pub holder: Arc<Shard>,
+    slots: Vec<u16>,
+    watched: Vec<(Box<[u8]>, KeyVersion)>,
+    requests: Vec<(&'static Command, OwnedArgs)>,
+    /// The keys of gathered requests, ...
+    pub wanted: Vec<Box<[u8]>>,
+    /// ... and those that a tracking client reads so.
+    tracked: Vec<Box<[u8]>>,
+}
+
+impl Share {
+    fn new(holder: Arc<Shard>) -> Self {
+        let (slots, watched, requests, wanted, tracked) = Default::default();
+        Share { holder, slots, watched, requests, wanted, tracked }
+    }
+
+    /// The requests that execute in the shard.
+    pub fn resolved(&self) -> Vec<Resolved<'_>> {
+        self.requests.iter().map(|(command, args)| (*command, args.as_args())).collect()
+    }
+
+    /// Whether replies are to come from there.
+    pub fn has_requests(&self) -> bool {
+        !self.requests.is_empty()
+    }
+
+    /// As the log has it, with what was computed for it.
+    pub fn part<'a>(&'a self, results: Option<&'a Results>) -> Part<'a> {
+        let events = results.iter().flat_map(|results| &results.events);
+        let notifications = events.map(|it| Notification {
+            class: it.event.class.letter(),
+            name: it.event.name.as_bytes(),
+            key: &it.key,
+        });
+        Part {
+            slots: self.slots.clone(),
+            watched: self.watched.iter().map(|(key, version)| (&**key, *version)).collect(),
+            requests: self.requests.iter().map(|(_, args)| args.encoded()).collect(),
+            results: results.iter().flat_map(|results| &results.requests).map(OwnedArgs::encoded).collect(),
+            notifications: notifications.collect(),
+            tracked: self.tracked.iter().map(|key| &**key).collect(),
+        }
+    }
+}
+
+/// Where a request within one slot, or a gathered one, executes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Place {
+    Shard(GroupId),
+    Scratch,
+}
+
+/// Where a request's reply comes from.
+enum Source {
+    Whole(Place),
+    /// It is split by slot.
+    Parts(Vec<Place>),
+    /// It cannot be split, and this is its reply.
+    Error(CommandError),
+}
+
+/// Where the reply to each request comes from.
+#[derive(Default)]
+pub struct Layout(Vec<Source>);
+
+/// See the module's documentation.
+#[derive(Default)]
+pub struct Plan {
+    /// In the order of their shards. The last one decides.
+    pub shares: Vec<Share>,
+    /// What executes on the scratch keyspace.
+    pub gathered: Vec<(&'static Command, OwnedArgs)>,
+    /// Whether any request may change a key.
+    pub writes: bool,
+    /// Bytes of the requests and the watched keys.
+    pub bytes: usize,
+}
+
+/// Whether requests and watched keys are within the limits, and their bytes.
+pub fn measure(requests: &[Resolved<'_>], watched: &[Watched]) -> Result<usize, CommandError> {
+    let words = requests.iter().flat_map(|(_, args)| args.iter());
+    let bytes = words.chain(watched.iter().map(|watched| &*watched.key)).map(<[u8]>::len).sum();
+    let keys = requests.iter().map(|(command, args)| keys_of(command, *args).count()).sum::<usize>();
+    if bytes > MAX_BYTES || keys + watched.len() > MAX_KEYS { Err(TOO_LARGE) } else { Ok(bytes) }
+}
+
+fn keys_of<'a>(command: &Command, args: Args<'a>) -> impl Iterator<Item = &'a [u8]> + use<'a> {
+    command.key_positions(args).unwrap_or_default().into_iter().map(move |at| args.at(at as usize))
+}
+
+/// A command whose parts can fail by themselves is gathered, so that it fails whole.
+fn is_split(command: &Command) -> bool {
+    command.splits && command.validates.is_none()
+}
+
+/// A plan in the making. `holder_of` routes a slot.
+pub struct Planner<F> {
+    holder_of: F,
+    is_tracking: bool,
+    shares: BTreeMap<GroupId, Share>,
+    gathered_slots: BTreeSet<u16>,
+    plan: Plan,
+}
+
+impl<E, F: FnMut(u16) -> Result<Arc<Shard>, E>> Planner<F> {
+    /// `is_tracking`: the client wants to hear of changes of what it reads.
+    pub fn new(holder_of: F, is_tracking: bool) -> Self {
+        Planner {
+            holder_of,
+            is_tracking,
+            shares: BTreeMap::new(),
+            gathered_slots: BTreeSet::new(),
+            plan: Plan::default(),
+        }
+    }
+
+    /// Divides requests of so many `bytes`. They and the watched keys have one slot at least.
+    pub fn plan(
+        mut self,
+        requests: &[Resolved<'_>],
+        watched: &[Watched],
+        bytes: usize,
+    ) -> Result<(Plan, Layout), E> {
+        let all_needs = Vec::from_iter(requests.iter().map(|(command, args)| needs(command, *args).ok()));
+        for (needs, (command, _)) in all_needs.iter().zip(requests) {
+            if let Some(Needs::Slots(slots)) = needs
+                && !is_split(command)
+            {
+                self.gathered_slots.extend(slots);
+            }
+        }
+        for Watched { key, stamp, .. } in watched {
+            self.share_of(slot_of(key))?.watched.push((key.clone(), *stamp));
+        }
+        let mut sources = Vec::with_capacity(requests.len());
+        for (needs, &(command, args)) in all_needs.iter().zip(requests) {
+            self.plan.writes |= command.may_change(args);
+            sources.push(match needs {
+                Some(Needs::Slot(slot)) => Source::Whole(self.place(*slot, command, args.into())?),
+                Some(Needs::Slots(_)) if is_split(command) => self.split(command, args)?,
+                Some(Needs::Slots(_)) => Source::Whole(self.gather(command, args.into())?),
+                // It is about scripts or functions, which all shards have.
+                _ => {
+                    let share = self.share_of(0)?;
+                    share.requests.push((command, args.into()));
+                    Source::Whole(Place::Shard(share.holder.id))
+                }
+            });
+        }
+        for mut share in self.shares.into_values() {
+            share.slots.sort_unstable();
+            share.slots.dedup();
+            share.wanted.sort_unstable();
+            share.wanted.dedup();
+            self.plan.shares.push(share);
+        }
+        Ok((Plan { bytes, ..self.plan }, Layout(sources)))
+    }
+
+    /// The share of a slot's shard, which is to hold that slot.
+    fn share_of(&mut self, slot: u16) -> Result<&mut Share, E> {
+        let holder = (self.holder_of)(slot)?;
+        let share = self.shares.entry(holder.id).or_insert_with(|| Share::new(holder));
+        share.slots.push(slot);
+        Ok(share)
+    }
+
+    fn place(&mut self, slot: u16, command: &'static Command, args: OwnedArgs) -> Result<Place, E> {
+        if self.gathered_slots.contains(&slot) {
+            return self.gather(command, args);
+        }
+        let share = self.share_of(slot)?;
+        share.requests.push((command, args));
+        Ok(Place::Shard(share.holder.id))
+    }
+
+    fn split(&mut self, command: &'static Command, args: Args<'_>) -> Result<Source, E> {
+        let split = match Split::of(command, args) {
+            Ok(split) => split,
+            Err(error) => return Ok(Source::Error(error)),
+        };
+        let parts = split.slots().zip(split.requests());
+        parts.map(|(slot, part)| self.place(slot, command, part)).collect::<Result<_, E>>().map(Source::Parts)
+    }
+
+    fn gather(&mut self, command: &'static Command, args: OwnedArgs) -> Result<Place, E> {
+        let is_tracked = self.is_tracking && !command.is_write();
+        for key in keys_of(command, args.as_args()) {
+            let share = self.share_of(slot_of(key))?;
+            share.wanted.push(key.into());
+            share.tracked.extend(is_tracked.then(|| key.into()));
+        }
+        self.plan.gathered.push((command, args));
+        Ok(Place::Scratch)
+    }
+}
+
+impl Layout {
+    /// The replies to the requests that were planned, and where each ends. `next` gives the next reply from a place.
+    pub fn assemble<'r>(
+        &self,
+        requests: &[Resolved<'_>],
+        proto: Proto,
+        mut next: impl FnMut(Place) -> &'r [u8],
+    ) -> (Vec<u8>, Vec<usize>) {
+        let mut bytes = Vec::new();
+        let mut ends = Vec::with_capacity(requests.len());
+        let mut reply = Reply::new(&mut bytes, proto);
+        for (source, (command, args)) in self.0.iter().zip(requests) {
+            match source {
+                Source::Whole(place) => reply.raw(next(*place)),
+                Source::Parts(places) => {
+                    let answers = Vec::from_iter(places.iter().map(|place| next(*place)));
+                    if let Ok(split) = Split::of(command, *args) {
+                        split.merge(&answers, &mut reply);
+                    }
+                }
+                Source::Error(error) => reply.error(&error.0),
+            }
+            ends.push(reply.mark());
+        }
+        (bytes, ends)
+    }
+}
