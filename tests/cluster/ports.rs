@@ -91,16 +91,12 @@ fn every_node_looks_like_the_same_standalone_redis() {
     for request in ["CLUSTER ARRANGE SHARDS 2", "CLUSTER ARRANGE SHARDS 0 FORCE"] {
         assert!(to_all(request).iter().all(|reply| reply.contains("add FORCE")), "{request}");
     }
-    let refusals = to_all("CLUSTER ARRANGE SHARDS 2 FORCE");
-    assert!(
-        refusals
-            .iter()
-            .all(|reply| reply.contains("keys in database 3") || reply.contains("only its leader")),
-        "{refusals:?}"
-    );
-    assert_eq!(said(standalone[0], "SELECT 3\r\nFLUSHDB"), "+OK +OK");
+    let keys = said(standalone[0], "SELECT 3\r\nDBSIZE");
+    assert_ne!(keys, "+OK :0");
     assert_eq!(cluster.ask(&["CLUSTER", "ARRANGE", "SHARDS", "2", "FORCE"]), "+OK");
-    cluster.eventually("it is divided", || said(standalone[1], "CONFIG GET databases") == "*2 databases 1");
+    cluster.eventually("it is divided", || said(standalone[1], "SWAPDB 0 0").starts_with("-ERR"));
+    assert_eq!(said(standalone[1], "CONFIG GET databases"), "*2 databases 16");
+    assert_eq!(said(standalone[1], "SELECT 3\r\nDBSIZE"), keys);
 }
 
 #[test]

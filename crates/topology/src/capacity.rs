@@ -29,6 +29,8 @@ const LOSSLESS_PERCENT: u64 = 99;
 pub struct Sizes {
     /// The bytes of each shard, with all its databases.
     pub shards: BTreeMap<GroupId, u64>,
+    /// Those of them that no slot takes along: the numbered databases.
+    pub immovable: BTreeMap<GroupId, u64>,
     /// The nodes that have a `maxmemory`.
     pub limits: BTreeMap<NodeId, Limit>,
     /// Nodes that have not told theirs. They get no more keys.
@@ -112,7 +114,8 @@ impl Sizes {
 
     /// An estimate for so many of the slots that a shard has `owned`: all are taken to be of one size.
     pub(crate) fn of_part(&self, shard: GroupId, slots: usize, owned: usize) -> u64 {
-        part(self.of(shard), slots as u64, owned as u64)
+        let immovable = self.immovable.get(&shard).copied().unwrap_or(0);
+        part(self.of(shard).saturating_sub(immovable), slots as u64, owned as u64)
     }
 
     /// The sizes once the open migrations are done.
@@ -142,7 +145,9 @@ impl Sizes {
                 continue;
             }
             for shard in held {
-                self.shards.entry(shard).and_modify(|bytes| *bytes = part(*bytes, kept, used));
+                for sizes in [&mut self.shards, &mut self.immovable] {
+                    sizes.entry(shard).and_modify(|bytes| *bytes = part(*bytes, kept, used));
+                }
             }
         }
     }

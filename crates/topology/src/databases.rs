@@ -36,6 +36,17 @@ impl Topology {
         self.shards.keys().next().copied().filter(|_| is_pinned)
     }
 
+    /// What a shard holds, for a sentence that says what is lost or not served with it.
+    pub fn contents(&self, shard: GroupId) -> String {
+        let own = self.slots.ranges().into_iter().filter(|range| range.shard == shard);
+        let own = Vec::from_iter(own.map(|range| format!("{}-{}", range.first, range.last)));
+        let slots = if own.is_empty() { "no slots".to_owned() } else { format!("slots {}", own.join(", ")) };
+        let has_numbered = self.separates_databases()
+            && self.pinned() == Some(shard)
+            && self.nodes.values().any(|node| !node.standalone.are_none());
+        if has_numbered { format!("{slots}, and all numbered databases") } else { slots }
+    }
+
     /// Keeps [`Topology::has_older_merge`] up to date after a change. `earlier` is the version that it was made under.
     pub(crate) fn follow_older_merge(&mut self, earlier: u16) {
         let is_upgraded_now = earlier < version::WHOLE_DATABASES && self.version >= version::WHOLE_DATABASES;
@@ -51,6 +62,7 @@ mod tests {
 
     use super::*;
     use crate::arrangement::{Arrangement, Wish};
+    use crate::capacity::Sizes;
     use crate::change::Change;
     use crate::migrations::Wanted;
     use crate::{Node, planning};
@@ -136,6 +148,26 @@ mod tests {
             apply(&mut topology, &Change::Arrange(ending));
             assert_eq!(topology.shards.contains_key(&FIRST), is_left);
         }
+    }
+
+    #[test]
+    fn slots_take_no_bytes_of_numbered_databases_along() {
+        let mut topology = formed(1, version::WHOLE_DATABASES);
+        wish(&mut topology, 2);
+        let division = planning::next(&topology, &BTreeSet::new(), 0).unwrap();
+        apply(&mut topology, &division);
+        let sizes =
+            Sizes { shards: [(FIRST, 1000)].into(), immovable: [(FIRST, 600)].into(), ..Sizes::default() };
+        assert_eq!(sizes.migrated(&topology).shards, [(FIRST, 800), (GroupId(2), 200)].into());
+    }
+
+    #[test]
+    fn the_first_shard_is_said_to_hold_the_numbered_databases_where_clients_can_use_them() {
+        let mut topology = formed(2, version::WHOLE_DATABASES);
+        assert_eq!(topology.contents(FIRST), "slots 0-8191");
+        topology.nodes.first_entry().unwrap().get_mut().standalone.data.plain = 7100;
+        assert_eq!(topology.contents(FIRST), "slots 0-8191, and all numbered databases");
+        assert_eq!(topology.contents(GroupId(2)), "slots 8192-16383");
     }
 
     #[test]

@@ -97,6 +97,7 @@ impl Forecast {
         // What is unknown now will not stay so.
         let sizes = Sizes {
             shards: sizes.shards.clone(),
+            immovable: sizes.immovable.clone(),
             limits: sizes.limits.clone(),
             spares_keys: sizes.spares_keys,
             ..Sizes::default()

@@ -39,9 +39,12 @@ const LET_GO_AT_ONCE: usize = 4;
 /// From this many readers on, those who have gone are looked for when there is no room for one more.
 const MANY_READERS: usize = 16;
 
+/// Stands for the shard of a key that was read in two: a name in a numbered database may be another shard's in database 0.
+const SEVERAL_SHARDS: GroupId = GroupId::META;
+
 struct Entry {
     key: Key,
-    /// The shard whose copy has been read.
+    /// The shard whose copy has been read, or [`SEVERAL_SHARDS`].
     shard: GroupId,
     /// Ascending.
     readers: Readers,
@@ -96,6 +99,9 @@ impl Table {
         let stripe = &mut *guard;
         match stripe.entries.find_mut(hash, |entry| *entry.key == *key) {
             Some(entry) => {
+                if entry.shard != shard {
+                    entry.shard = SEVERAL_SHARDS;
+                }
                 let Err(mut at) = entry.readers.binary_search(&reader) else { return LetGo::new() };
                 let (bytes, count) = (entry.bytes(), entry.readers.len());
                 if count >= MANY_READERS && count == entry.readers.capacity() {
@@ -200,7 +206,7 @@ impl Table {
         for stripe in &self.stripes {
             let Stripe { entries, items, bytes } = &mut *stripe.lock();
             entries.retain(|entry| {
-                if entry.shard != shard {
+                if entry.shard != shard && entry.shard != SEVERAL_SHARDS {
                     return true;
                 }
                 *items -= entry.readers.len();
@@ -390,6 +396,17 @@ mod tests {
         assert_eq!(totals(&table), counted(&table));
         let left = [b"a", b"b", b"c"].map(|key| table.take(key).map(Readers::into_vec));
         assert_eq!(left, [Some(vec![2]), None, Some(vec![3])]);
+    }
+
+    #[test]
+    fn a_name_that_was_read_in_two_shards_is_forgotten_with_either() {
+        for forgotten in [1, 2] {
+            let table = Table::default();
+            for shard in [1, 2] {
+                table.remember((GroupId(shard), b"a"), 7, 10, |_| true);
+            }
+            assert_eq!(table.take_readers(GroupId(forgotten), |_| true), BTreeSet::from([7]));
+        }
     }
 
     #[test]

@@ -81,12 +81,9 @@ fn sentence(view: &View, shard: GroupId) -> String {
     let leader = view.master(shard).and_then(|id| topology.nodes.get(&id));
     let leader = leader.map_or_else(|| "another node".to_owned(), |node| node.client_address());
     let state = if is_open(view, shard) { "is served again" } else { "is about to be served again" };
-    format!("Shard {} ({}) has lost all its keys, and {state} by {leader}.", shard.0, slots(topology, shard))
-}
-
-fn slots(topology: &Topology, shard: GroupId) -> String {
-    let ranges = topology.slots.ranges();
-    let own = ranges.iter().filter(|range| range.shard == shard);
-    let own = Vec::from_iter(own.map(|range| format!("{}-{}", range.first, range.last)));
-    if own.is_empty() { "no slots".to_owned() } else { format!("slots {}", own.join(", ")) }
+    format!(
+        "Shard {} ({}) has lost all its keys, and {state} by {leader}.",
+        shard.0,
+        topology.contents(shard)
+    )
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::join_all;
-use slotcast_base::id::NodeId;
+use slotcast_base::id::{GroupId, NodeId};
 use slotcast_cluster::Cluster;
 use slotcast_cluster::standing::Inspector;
 use slotcast_net::bus::Bus;
@@ -128,10 +128,7 @@ impl Examiner {
         while !self.inspector.stale().is_empty() && asked.elapsed() < PROOF_PATIENCE {
             sleep(PACE).await;
         }
-        let keyspaces = context.keyspaces.load_full();
-        let replica_bytes = BTreeMap::from_iter(keyspaces.iter().map(|(shard, first)| {
-            (*shard, first.databases().map(|keyspace| keyspace.usage().bytes.max(0) as u64).sum())
-        }));
+        let replica_bytes = bytes_from_database(context, 0);
         let largest: u64 = replica_bytes.values().copied().max().unwrap_or(0);
         let limit = context.config.live().maxmemory;
         let condition = self.disk.as_ref().map(|disk| disk.borrow().clone());
@@ -180,6 +177,10 @@ impl Examiner {
             evicts: evicts(context) && !context.is_importing(),
             imports: context.imports(),
             replica_bytes,
+            numbered_bytes: bytes_from_database(context, 1)
+                .into_iter()
+                .filter(|(_, bytes)| *bytes > 0)
+                .collect(),
             slot_bytes: Vec::new(),
             settings: Some(self.settings.make(context, &self.bus)),
         }
@@ -309,6 +310,16 @@ fn evicts(context: &Context) -> bool {
 fn ahead(theirs: u64, asked: u64, answered: u64) -> i64 {
     let beyond = |a: u64, b: u64| i64::try_from(a.saturating_sub(b)).unwrap_or(i64::MAX);
     beyond(theirs, answered) - beyond(asked, theirs)
+}
+
+/// What the keys of each replica here take, in the databases from number `lowest` on.
+fn bytes_from_database(context: &Context, lowest: u32) -> BTreeMap<GroupId, u64> {
+    let keyspaces = context.keyspaces.load();
+    let sizes = keyspaces.iter().map(|(shard, first)| {
+        let counted = first.databases().filter(|keyspace| keyspace.number >= lowest);
+        (*shard, counted.map(|keyspace| keyspace.usage().bytes.max(0) as u64).sum())
+    });
+    sizes.collect()
 }
 
 #[cfg(test)]

@@ -57,6 +57,27 @@ fn only_an_unconditional_set_of_an_absent_evictable_key_is_a_fill() {
 }
 
 #[test]
+fn a_fill_in_a_numbered_database_is_seen_whichever_shard_has_its_slot() {
+    let cluster = start("fills-numbered", &FLAGS[2..]);
+    cluster.is_led_at_home();
+    // The first shard has the slot of b, and not that of a.
+    let leader = leader(&cluster, "b");
+    let mut client = Plain::at(&cluster, leader);
+    client.says("SELECT 1; SET other 1", "OK; OK");
+    for (requests, replies) in [
+        ("GET a", "1"),
+        ("MGET c a", "[(nil) 1]"),
+        ("WATCH a; MULTI; INCR a; EXEC", "OK; OK; QUEUED; [2]"),
+        ("SELECT 0; MULTI; SELECT 1; GET a; EXEC", "OK; OK; QUEUED; QUEUED; [OK 1]"),
+    ] {
+        let before = early_fills(cluster.ports[leader]);
+        client.says(&format!("SET a 1; {requests}"), &format!("OK; {replies}"));
+        assert_eq!(early_fills(cluster.ports[leader]), before + 1, "{requests}");
+        client.says("DEL a", "1");
+    }
+}
+
+#[test]
 fn whatever_follows_a_fill_sees_it() {
     let (cluster, leader) = filling("fills-seen", &[]);
     let port = cluster.ports[leader];

@@ -12,12 +12,13 @@ use crate::nodes::{Cluster, ask, is_arranged};
 
 const TAGS: [&str; 3] = ["{a}", "{b}", "{c}"];
 const CROSS_SLOT: &str = "CROSSSLOT Keys in request don't hash to the same slot";
-const REMEDY: &str = ". This needs a cluster of one shard: CLUSTER ARRANGE SHARDS 1 ";
+const REMEDY: &str = ". This needs all keys in one shard: use a numbered database (SELECT 1, or /1 at the end of the URL), \
+    or merge the shards with CLUSTER ARRANGE SHARDS 1";
 const KEYS: usize = 30;
 
 /// The whole text of the last reply to some requests, which is an error.
 #[track_caller]
-fn last_error(client: &mut Plain, requests: &str) -> String {
+pub(super) fn last_error(client: &mut Plain, requests: &str) -> String {
     match (0..client.send(requests)).map(|_| client.0.next()).last().flatten() {
         Some(Frame::Error(text)) => text.to_string(),
         other => panic!("{requests}: {other:?}"),
@@ -29,15 +30,12 @@ fn refusals_name_the_remedy(cluster: &Cluster) {
     for (requests, words) in [
         ("MULTI; SET {a}1 v; SET {a}2 v; EXEC; RENAME a b", CROSS_SLOT),
         ("EVAL return~1 2 a b", CROSS_SLOT),
-        ("SELECT 1", "ERR SELECT is not allowed in cluster mode"),
-        ("MOVE a 1", "ERR MOVE is not allowed in cluster mode"),
-        ("SWAPDB 0 1", "ERR SWAPDB is not allowed in cluster mode"),
-        ("SET a v; COPY a a DB 1", "ERR DB index is out of range"),
+        ("LMOVE a b LEFT LEFT", CROSS_SLOT),
+        ("BLPOP a b 0", CROSS_SLOT),
         (
             "SORT a BY *",
             "ERR BY option of SORT denied in Cluster mode when keys formed by the pattern may be in different slots",
         ),
-        ("EVAL return~redis.pcall('select',1) 1 a", "ERR SELECT is not allowed in cluster mode"),
         (
             "EVAL return~redis.pcall('mget','a','b') 1 a",
             "ERR Script attempted to access keys that do not hash to the same slot",
@@ -47,7 +45,16 @@ fn refusals_name_the_remedy(cluster: &Cluster) {
         assert!(told.starts_with(&format!("{words}{REMEDY}")), "{requests}: {told}");
         assert_eq!(last_error(&mut Plain(connect(home)), requests).trim_end_matches('.'), words);
     }
-    assert!(last_error(&mut plain, "SET a v; MOVE a 1").contains(REMEDY), "behind a write");
+    for (requests, words) in [
+        ("SELECT 1", "ERR SELECT is not allowed in cluster mode"),
+        ("MOVE a 1", "ERR MOVE is not allowed in cluster mode"),
+        ("SWAPDB 0 1", "ERR SWAPDB is not allowed in cluster mode"),
+        ("SET a v; COPY a a DB 1", "ERR DB index is out of range"),
+        ("EVAL return~redis.pcall('select',1) 1 a", "ERR SELECT is not allowed in cluster mode"),
+    ] {
+        assert_eq!(last_error(&mut Plain(connect(home)), requests).trim_end_matches('.'), words);
+    }
+    assert!(last_error(&mut plain, "SET a v; LMOVE a b LEFT LEFT").contains(REMEDY), "behind a write");
     let told = last_error(&mut plain, "MULTI; SET a 1; SET b 1; EXEC");
     assert!(told.contains(REMEDY) && Redirect::parse(&told) == Some(Redirect::CrossSlot), "{told}");
     plain.says("COPY a {a}copy DB 0; DEL a {a}1 {a}2 {a}copy", "1; 4");

@@ -1,5 +1,6 @@
 //! Clients that know no clusters, at any node's `standalone-port`.
 
+mod databases;
 mod documents_filters;
 mod failovers;
 mod fills;
@@ -87,8 +88,16 @@ impl Plain {
 }
 
 /// What works wherever one slot's requests come to. `one` and `other` are at different nodes.
-fn serves_one_slot(cluster: &Cluster, (one, other): (usize, usize), tag: &str) {
+fn serves_one_slot(cluster: &Cluster, nodes: (usize, usize), tag: &str) {
+    serves_one_slot_in(cluster, nodes, 0, tag);
+}
+
+/// The same in any database.
+fn serves_one_slot_in(cluster: &Cluster, (one, other): (usize, usize), database: u32, tag: &str) {
     let (mut client, mut other) = (Plain::at(cluster, one), Plain::at(cluster, other));
+    for client in [&mut client, &mut other] {
+        client.says(&format!("SELECT {database}"), "OK");
+    }
     let says = |client: &mut Plain, requests: &str, expected: &str| {
         client.says(&requests.replace('@', tag), &expected.replace('@', tag))
     };

@@ -22,7 +22,7 @@ fn options(ports: impl IntoIterator<Item = u16>) -> Options {
     Options { timeout: LIMIT, ..Options::new(ports.into_iter().map(|port| format!("127.0.0.1:{port}"))) }
 }
 
-async fn cache_at(port: u16) -> NearCache {
+pub(super) async fn cache_at(port: u16) -> NearCache {
     NearCache::connect(options([port])).await.unwrap()
 }
 
@@ -32,7 +32,7 @@ fn balancer(cluster: &Cluster) -> u16 {
     listen(ANY_PORT, move |client| forward(client, nodes.next().unwrap(), Duration::ZERO)).unwrap().port()
 }
 
-async fn until_hit(cache: &NearCache, key: &str, expected: &str) {
+pub(super) async fn until_hit(cache: &NearCache, key: &str, expected: &str) {
     let begun = Instant::now();
     loop {
         let (value, source) = cache.read(key).await.unwrap();

@@ -48,7 +48,7 @@ fn requests_go_wherever_they_belong_and_some_span_all_shards() {
         }
     }
     assert_eq!(set(&scanned), set(&keys));
-    client.says("RENAME a b; MSETNX a 1 b 2; SELECT 1; MSET a 1 b", "-CROSSSLOT; -CROSSSLOT; -ERR; -ERR");
+    client.says("RENAME a b; MSETNX a 1 b 2; MOVE a 1; MSET a 1 b", "-CROSSSLOT; -CROSSSLOT; -ERR; -ERR");
     client.says(
         "MULTI; SET a 1; SET b 1; EXEC; MULTI; DBSIZE; EXEC",
         "OK; QUEUED; QUEUED; -CROSSSLOT; OK; -CROSSSLOT; -EXECABORT",

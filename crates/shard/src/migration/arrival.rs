@@ -181,6 +181,7 @@ mod tests {
     use slotcast_wire::slot::slot_of;
 
     use super::*;
+    use crate::log::selection::Selection;
     use crate::migration::departure::Departure;
     use crate::migration::ownership::TransferState;
 
@@ -210,6 +211,21 @@ mod tests {
         fn execute(&mut self, time: Millis, request: &str) {
             let request: OwnedArgs = request.split(' ').collect();
             self.apply(time, |entry| proposal::put_request(request.encoded(), entry));
+        }
+
+        /// The same in a database of sixteen, by some version's rules.
+        fn execute_in(&mut self, rules: u16, database: u32, request: &str) {
+            let request: OwnedArgs = request.split(' ').collect();
+            let mut entry = Vec::new();
+            self.index += 1;
+            proposal::begin(rules, LogTime(1), 1, &mut entry);
+            proposal::put_selection(Selection { database, count: 16 }, &mut entry);
+            proposal::put_request(request.encoded(), &mut entry);
+            self.machine.apply(self.index, 1, &entry.into(), None).unwrap();
+        }
+
+        fn keys_in(&self, database: u32) -> i64 {
+            self.shard.database(database).keyspace.usage().keys
         }
 
         /// What EXEC executes.
@@ -253,6 +269,36 @@ mod tests {
         fn pull(&self) -> Result<Vec<u8>, &'static str> {
             self.shard.departure.lock().as_mut().unwrap().pull()
         }
+    }
+
+    #[test]
+    fn numbered_databases_and_a_transfer_leave_each_other_alone() {
+        let (mut source, mut target) = (Copy::new(1), Copy::new(2));
+        source.execute(1, "set a zero");
+        let _puller = source.depart(false);
+        for request in ["mset a 1 b 2", "move b 2", "swapdb 2 3", "flushdb", "set a 1"] {
+            source.execute_in(NEWEST, 1, request);
+        }
+        source.execute(1, "copy a {a}copy");
+        let pieces = source.pull().unwrap();
+        target.step(&TransferStep::Take { number: 0, pieces: &pieces });
+        source.step(&TransferStep::Freeze([slot_of(b"a")].into_iter().collect()));
+        for request in ["flushdb", "mset a 1 {a}2 2", "move a 0", "flushall"] {
+            source.execute_in(NEWEST, 1, request);
+        }
+        assert_eq!([0, 1, 3].map(|database| source.keys_in(database)), [2, 2, 1]);
+        target.execute_in(NEWEST, 1, "flushdb");
+        assert_eq!(
+            target.step(&TransferStep::Adopt { number: 1, clock: 0, pieces: &[] }),
+            TransferState::Ended(true)
+        );
+        source.step(&TransferStep::Release);
+        assert_eq!(
+            [source.keys_in(0), source.keys_in(1), target.keys_in(0), target.keys_in(1)],
+            [0, 2, 2, 0]
+        );
+        source.execute_in(7, 1, "del a");
+        assert_eq!(source.keys_in(1), 2, "nodes of version 7 have refused it");
     }
 
     #[test]

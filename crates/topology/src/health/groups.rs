@@ -62,9 +62,7 @@ impl Case<'_> {
     }
 
     fn leaderless(&self, id: GroupId, shard: &Shard) -> String {
-        let ranges = self.view.topology.slots.ranges().into_iter().filter(|range| range.shard == id);
-        let slots: Vec<String> = ranges.map(|range| format!("{}-{}", range.first, range.last)).collect();
-        let what = format!("Shard {id} (slots {}) is not served", slots.join(", "), id = id.0);
+        let what = format!("Shard {} ({}) is not served", id.0, self.view.topology.contents(id));
         let leader = self.reports().find(|(node, report)| self.lives(*node) && report.led.contains_key(&id));
         if let Some((leader, _)) = leader
             && leader != self.view.me

@@ -44,6 +44,9 @@ pub struct Report {
     pub evicts: bool,
     /// Since version 6: what the keys of each of its replicas take.
     pub replica_bytes: BTreeMap<GroupId, u64>,
+    /// Since version 8: how much of that is in numbered databases, where any is.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub numbered_bytes: BTreeMap<GroupId, u64>,
     /// Since version 8, and only if it was asked for them: what the slots of its replicas take, by estimate.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub slot_bytes: Vec<SlotBytes>,

@@ -55,6 +55,10 @@ pub fn sizes(topology: &Topology, nodes: &BTreeMap<NodeId, Known>) -> Sizes {
         for (shard, bytes) in &report.replica_bytes {
             sizes.shards.insert(*shard, sizes.of(*shard).max(*bytes));
         }
+        for (shard, bytes) in &report.numbered_bytes {
+            let most = sizes.immovable.entry(*shard).or_default();
+            *most = (*bytes).max(*most);
+        }
     }
     sizes
 }
