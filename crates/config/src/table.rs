@@ -224,8 +224,8 @@ pub static DIRECTIVES: &[Directive] = &[
         "The size up to which the append-only log is not compacted automatically."),
 
     startup("databases", Agreed, "16", Field::Number(|s| &mut s.databases, 1, 1024),
-        "Databases that SELECT can choose from, numbered from 0. A cluster has number 0 only, except at the standalone-port of a \
-         cluster with one shard."),
+        "Databases that SELECT can choose from, numbered from 0. A cluster has the others only at its standalone-port, and \
+         keeps them all in its first shard."),
 
     // Memory
     live("maxmemory", All, "0", Field::Memory(|s| &mut s.maxmemory),

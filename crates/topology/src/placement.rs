@@ -156,6 +156,15 @@ impl Placer<'_> {
         self.topology.removed.contains(&id) || !self.topology.is_at_home(id)
     }
 
+    /// Whether a node that an operator has left with nothing to lead should not inherit this shard. Only the first shard outlasts its
+    /// leaving node while there are more shards than nodes.
+    fn stays_relieved(&self, group: GroupId, id: NodeId) -> bool {
+        let topology = self.topology;
+        topology.pinned() == Some(group)
+            && topology.shards.len() > topology.at_home().count()
+            && topology.shards.values().all(|shard| shard.home != id)
+    }
+
     /// Gives a shard as many voters as are wanted, on nodes that may have them.
     fn replace(&mut self, group: GroupId, place: &mut Placement) {
         // Of a thousand shards nearly all are as they should be, and this is asked after each change.
@@ -249,7 +258,15 @@ impl Placer<'_> {
         let lacking = wanted - copies.len();
         copies.extend(answering.into_iter().chain(silent).take(lacking));
         let key = |id: &NodeId| {
-            (self.silent.contains(id), has_left(id), !place.copies.contains(id), self.load.homes(*id), *id)
+            let is_relieved = self.stays_relieved(group, *id);
+            (
+                self.silent.contains(id),
+                has_left(id),
+                is_relieved,
+                !place.copies.contains(id),
+                self.load.homes(*id),
+                *id,
+            )
         };
         let Some(heir) = copies.iter().copied().min_by_key(key) else { return (place.clone(), waits) };
         // If it is to leave, and there is a better one.

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use slotcast_base::id::GroupId;
 use slotcast_command::error::CommandError;
+use slotcast_topology::PortKind;
 use slotcast_topology::change::Change;
 use slotcast_topology::health::loss::{adopted_from, check_lost};
 use slotcast_topology::health::report::import_of;
 use slotcast_topology::view::View;
-use slotcast_topology::{PortKind, Topology};
 use slotcast_wire::reply::Reply;
 use tokio::time::timeout;
 

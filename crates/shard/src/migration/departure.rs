@@ -348,7 +348,7 @@ pub fn sweeps(requests: &[Request<'_>]) -> bool {
     requests.iter().any(|(command, _)| sweeps(command))
 }
 
-/// Why a transfer begins anew after a request that was routed while the keys were undivided.
+/// Why a transfer begins anew after a request that was routed while one shard had all keys.
 pub(crate) const SPANNED: &str = "keys of several slots or databases were written at once";
 
 /// Whether one of the requests has keys of several slots.

@@ -31,14 +31,18 @@ impl Case<'_> {
             },
         ));
         let pinned = self.topology.pinned();
+        // If the first shard's node leaves, another shard ends in its place. That should not be one that an operator has arranged.
+        let stands_in = self.shape.shards == 0 && left.iter().any(|it| Some(it.0) == pinned && !it.3);
         while left.len() > self.wanted_shards {
             let next = (0..left.len()).min_by_key(|at| {
                 let (group, home, slots, is_staying) = left[*at];
+                let is_spared = stands_in && self.may_hold_tenant(group);
                 // Rather than the only one of its home: each node is to lead something.
                 (
                     Some(group) == pinned,
                     slots > 0,
                     is_staying,
+                    is_spared,
                     homes.get(&home) == Some(&1),
                     slots,
                     Reverse(group),
@@ -102,13 +106,16 @@ impl Case<'_> {
         let mut shards = Vec::from_iter(&self.topology.shards);
         let is_awaited = |id: NodeId| self.silent.contains(&id) && !self.topology.removed.contains(&id);
         shards.retain(|(_, shard)| !shard.voting().any(is_awaited));
-        // A shard that was left with few slots by hand may hold a large tenant.
-        let half = SLOTS / self.wanted_shards / 2;
-        shards.retain(|(group, _)| self.slots(**group) >= half || self.topology.was_giving(**group));
+        shards.retain(|(group, _)| !self.may_hold_tenant(**group));
         shards.sort_by_cached_key(|(group, shard)| {
             (Reverse(shard.voting().map(weight).sum::<usize>()), self.slots(**group))
         });
         shards.into_iter().map(|(group, _)| *group).collect()
+    }
+
+    /// A shard that was left with few slots by hand may hold a large tenant.
+    fn may_hold_tenant(&self, group: GroupId) -> bool {
+        self.slots(group) < SLOTS / self.wanted_shards / 2 && !self.topology.was_giving(group)
     }
 }
 
