@@ -88,6 +88,12 @@ def test_shared_counts_time_and_log_entries(tmp_path: Path) -> None:
     assert len(rows) == 1 and "entries" in table_line(printed, "mix 3-shards 0ms")[1], printed
 
 
+def test_transactions_across_shards_stand_beside_one_shard(tmp_path: Path) -> None:
+    rows, printed = bench(tmp_path, "--seconds", "0.2", "--only", "spanning", "fifty")
+    assert {case: row["goal"] for case, row in rows.items()} == {"fifty multi": ["throughput / 1 shard", ">=", 0.25]}, printed
+    assert all(side["throughput"] > 0 for side in rows["fifty multi"]["figures"].values()), printed
+
+
 def test_stages_names_the_three_largest(tmp_path: Path) -> None:
     rows, printed = bench(tmp_path, "--only", "stages", "12-shards")
     (percent,), (largest,) = rows["12-shards"]["figures"].values(), rows["12-shards"]["ratios"].values()
@@ -111,6 +117,22 @@ def test_every_application_runs(tmp_path: Path) -> None:
     *loads, worst, mean = (row["ratios"]["follower / valkey"]["median"] for row in rows.values())
     assert len(loads) == 10 and 0 < min(loads) == worst < mean < max(loads), printed
     assert printed.count(", 0 errors") == 20 and all(table_line(printed, "window")) and "of 2 goals" in printed, printed
+
+
+@pytest.mark.long
+def test_a_numbered_database_stands_beside_one_shard(tmp_path: Path) -> None:
+    layout = ("--shards", "3", "--database", "1", "--beside-shards", "1", "--link-ms", "0", "--sides", "leader")
+    rows, printed = bench(tmp_path, *layout, "--only", "applications", "list-queue")
+    assert rows["list-queue 0ms"]["further_goals"] == [["leader / leader of 1 shard(s)", ">=", 0.9]], printed
+    assert printed.count(", 0 errors") == 2 and all(table_line(printed, "list-queue")), printed
+
+
+@pytest.mark.long
+def test_every_case_across_shards_runs(tmp_path: Path) -> None:
+    rows, printed = bench(tmp_path, "--only", "spanning")
+    assert len(rows) == 8 and all(ratio["median"] > 0 for row in rows.values() for ratio in row["ratios"].values()), printed
+    assert rows["lone multi"]["ratios"]["p50_us / SET"]["median"] > 1, printed
+    assert {"set_many_max_ms / 1 shard", "get_max_ms / 3 shards, no set_many"} < set(rows["set_many 2-client plain"]["ratios"]), printed
 
 
 @pytest.mark.long

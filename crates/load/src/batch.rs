@@ -11,6 +11,8 @@ pub const KEY_BYTES: usize = 16;
 const DIGITS: usize = 12;
 /// What stands for a digit in the words of a request.
 const PLACE: u8 = b'#';
+/// The word between the commands of a request that has several, such as a transaction.
+pub const SEPARATOR: &str = ";";
 const ANY_KEY: &str = "key:############";
 
 /// `pipeline` requests of one kind, ready to write.
@@ -22,14 +24,19 @@ pub struct Batch {
     places: Vec<Range<usize>>,
     stride: usize,
     pipeline: usize,
+    /// How many commands one request has.
+    commands: usize,
 }
 
 impl Batch {
     /// A batch of `pipeline` requests of these words; none: GET, or SET with a value of `value_bytes`.
     pub fn new(op: Op, words: &[String], value_bytes: usize, pipeline: usize) -> Self {
         let mut one = Vec::new();
+        let commands: Vec<&[String]> = words.split(|word| word == SEPARATOR).collect();
         if !words.is_empty() {
-            encode(words.iter(), &mut one);
+            for command in &commands {
+                encode(command.iter(), &mut one);
+            }
         } else if matches!(op, Op::Get | Op::Zipf) {
             encode(["GET", ANY_KEY].iter(), &mut one);
         } else {
@@ -42,7 +49,14 @@ impl Batch {
                 None => places.push(at..at + 1),
             }
         }
-        Self { op, places, stride: one.len(), bytes: one.repeat(pipeline), pipeline }
+        Self {
+            op,
+            places,
+            stride: one.len(),
+            bytes: one.repeat(pipeline),
+            pipeline,
+            commands: commands.len(),
+        }
     }
 
     /// A batch of `pipeline` SETs of values that live for `seconds`.
@@ -62,7 +76,7 @@ impl Batch {
 
     /// How many replies come for `count` requests of this batch.
     pub fn replies(&self, count: usize) -> usize {
-        count + usize::from(self.bytes.len() > self.pipeline * self.stride)
+        count * self.commands + usize::from(self.bytes.len() > self.pipeline * self.stride)
     }
 
     /// Puts numbers into the batch, for at most `limit` requests: what `number` gives for a request of the batch and so many
@@ -125,6 +139,15 @@ mod tests {
             assert_eq!((batch.replies(count), plain.replies(count)), (count + 1, count));
         }
         assert_eq!(batch.fill(0, |_, _| 0), (&[][..], 0));
+    }
+
+    #[test]
+    fn a_request_may_have_several_commands() {
+        let words = ["MULTI", ";", "INCR", "#", ";", "EXEC"].map(String::from);
+        let mut batch = Batch::new(Op::Call, &words, 0, 2);
+        let one = b"*1\r\n$5\r\nMULTI\r\n*2\r\n$4\r\nINCR\r\n$1\r\n7\r\n*1\r\n$4\r\nEXEC\r\n";
+        assert_eq!(batch.fill(9, |_, _| 7), (&one.repeat(2)[..], 2));
+        assert_eq!(batch.replies(2), 6);
     }
 
     #[test]

@@ -28,7 +28,7 @@ use clap::{Parser, ValueEnum};
 use tokio::task::LocalSet;
 
 use crate::aside::Aside;
-use crate::batch::Batch;
+use crate::batch::{Batch, SEPARATOR};
 use crate::limit::Limit;
 use crate::pace::Pace;
 use crate::random::Random;
@@ -121,7 +121,7 @@ struct Flags {
     /// They read again what they are told has changed.
     #[arg(long)]
     again: bool,
-    /// What to send instead of GET or SET, word by word.
+    /// What to send instead of GET or SET, word by word. Commands with the word `;` between them count as one request.
     #[arg(last = true)]
     request: Vec<String>,
 }
@@ -133,6 +133,9 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     }
     if flags.op == Op::Call && flags.request.is_empty() {
         return Err("--op call wants a request: -- INCR counter:###".into());
+    }
+    if !flags.request.is_empty() && flags.request.split(|word| word == SEPARATOR).any(<[String]>::is_empty) {
+        return Err("a `;` must stand between two commands: -- MULTI ';' INCR counter ';' EXEC".into());
     }
     if flags.op == Op::Zipf && !(flags.request.is_empty() && (0.0..=4.0).contains(&flags.exponent)) {
         return Err("--op zipf wants an --exponent from 0 to 4, and no request".into());

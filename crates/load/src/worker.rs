@@ -81,11 +81,12 @@ impl Outcome {
 
     /// One line for the program that started this one, which ends with the `further` fields.
     pub fn to_json(&self, elapsed: Duration, further: &str) -> String {
-        let [p50, p99, p999] = [0.5, 0.99, 0.999].map(|quantile| self.latencies.quantile_us(quantile));
+        let [p50, p99, p999, max] =
+            [0.5, 0.99, 0.999, 1.0].map(|quantile| self.latencies.quantile_us(quantile));
         let first = self.first_error.as_deref().unwrap_or("").replace(['"', '\\'], "'");
         format!(
             "{{\"operations\": {}, \"errors\": {}, \"misses\": {}, \"first_error\": \"{first}\", \"seconds\": {:.6}, \
-             \"p50_us\": {p50:.1}, \"p99_us\": {p99:.1}, \"p999_us\": {p999:.1}{further}}}",
+             \"p50_us\": {p50:.1}, \"p99_us\": {p99:.1}, \"p999_us\": {p999:.1}, \"max_us\": {max:.1}{further}}}",
             self.replies,
             self.errors,
             self.misses,

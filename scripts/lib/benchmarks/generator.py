@@ -41,7 +41,7 @@ def plain(ops: Iterable[str], pipelines: Sequence[int], value: int = 64) -> dict
 
 
 def call(request: Sequence[object], pipeline: int = 16) -> Load:
-    """The generator replaces each run of # in the request by random digits."""
+    """The generator replaces each run of # in the request by random digits. Commands with ";" between them are one operation."""
     return {"op": "call", "pipeline": pipeline, "keys": None, "request": request}
 
 

@@ -2,6 +2,7 @@
 
 import statistics
 from collections.abc import Sequence
+from dataclasses import replace
 
 from benchmarks.driver import Rows, noting_failure, take_turns
 from benchmarks.report import Row, Sample, Spread, markdown, medians, ratio, say
@@ -14,6 +15,8 @@ LOADS = ("bullmq", "bullmq-aged", "bullmq-tagged", "list-queue", "stream-queue",
 SIDES = ("leader", "follower")
 # For all loads on one shard, by summary and delay: at the leader and at a follower.
 GOALS = {("worst", 0): (0.4, 0.3), ("geometric mean", 0): (0.8, 0.6), ("worst", 0.5): (0.3, 0.2), ("geometric mean", 0.5): (0.5, 0.35)}
+# For each load with --beside-shards: a numbered database is to cost no more on several shards than on one.
+BESIDE_SHARDS_GOAL = 0.9
 
 
 def over_valkey(side: str) -> str:
@@ -21,20 +24,30 @@ def over_valkey(side: str) -> str:
 
 
 def measured(setup: Setup, layout: Layout, load: str, case: str) -> Row:
-    valkey = setup.valkey()
-    notes = [] if valkey.name == "valkey" else [f"{valkey.name} stands in for Valkey"]
+    sides = setup.options.sides
+    notes = []
+    if shards := setup.options.beside_shards:
+        peers = {side: f"{side} of {shards} shard(s)" for side in sides}
+        ways = {peers[side]: (side, setup.ours.binary, replace(layout, shards=shards)) for side in sides}
+    else:
+        valkey = setup.valkey()
+        notes += [] if valkey.name == "valkey" else [f"{valkey.name} stands in for Valkey"]
+        peers = dict.fromkeys(sides, "valkey")
+        ways = {"valkey": ("valkey", valkey.binary, layout)}
+    ways |= {side: (side, setup.ours.binary, layout) for side in sides}
 
     def run(side: str, number: int) -> Sample:
-        done = run_application(side, (valkey if side == "valkey" else setup.ours).binary, layout, load, setup.seconds)
+        done = run_application(*ways[side], load, setup.seconds)
         title = f"{case}, round {number}, {side}"
         say(f"{title}: {done['per_second']:,.0f}/s, {done['cpu_us']:.0f} µs CPU/op, {done['errors']} errors")
         if done["errors"]:
             notes.append(f"{title}: {done['errors']} errors, first: {done['firstError']}")
         return done
 
-    runs = take_turns(setup.rounds, ["valkey", *setup.options.sides], run)
-    return Row(case, {side: medians(rounds, ("per_second", "cpu_us")) for side, rounds in runs.items()},
-               {over_valkey(side): ratio(runs[side], runs["valkey"], "per_second") for side in setup.options.sides}, notes=notes)
+    runs = take_turns(setup.rounds, ways, run)
+    ratios = {f"{side} / {peer}": ratio(runs[side], runs[peer], "per_second") for side, peer in peers.items()}
+    return Row(case, {side: medians(rounds, ("per_second", "cpu_us")) for side, rounds in runs.items()}, ratios, notes=notes,
+               further_goals=tuple((name, ">=", BESIDE_SHARDS_GOAL) for name in ratios if shards))
 
 
 def summary(name: str, rows: Sequence[Row], delay_ms: float, has_goals: bool) -> Row:
@@ -49,17 +62,18 @@ def summary(name: str, rows: Sequence[Row], delay_ms: float, has_goals: bool) ->
 
 
 def table(rows: Sequence[Row]) -> str:
-    headings = ["load", "each link, each way", "Valkey, a second", *rows[0].ratios]
+    peer = next(iter(rows[0].figures))
+    headings = ["load", "each link, each way", f"{peer.capitalize()}, a second", *rows[0].ratios]
     lines = []
     for row in rows:
         load, _, delay = row.case.rpartition(" ")
-        rate = f"{row.figures['valkey']['per_second']:,.0f}" if row.figures else ""
+        rate = f"{row.figures[peer]['per_second']:,.0f}" if row.figures else ""
         lines.append([load, delay.replace("ms", " ms"), rate, *(spread.text("–") for spread in row.ratios.values())])
     return "\n".join([markdown(headings, lines), "", *(note for row in rows for note in row.notes)])
 
 
 def applications(setup: Setup) -> Rows:
-    """Node applications at the standalone port, beside a Valkey primary with two replicas; every run has fresh servers."""
+    """Node applications at the standalone port, beside a Valkey primary with two replicas or --beside-shards; every run has fresh servers."""
     loads = [load for load in LOADS if setup.wants(load)]
     if not loads:
         return
