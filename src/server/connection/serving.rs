@@ -176,6 +176,10 @@ fn defer(
             let run = dispatch.gather(limits, gaps).submit_split(rest, batch, number);
             (entry, run.map_or(Awaited::Task(task), Awaited::Run))
         }
+        (Some(entry), Step::Wait(task)) if task.spans_slots() => {
+            let joint = dispatch.gather(limits, gaps).join_spanning(&task, rest, batch, number);
+            (entry, joint.map_or(Awaited::Task(task), |joint| Awaited::Joint(Box::new(joint))))
+        }
         (Some(entry), Step::Wait(Task::Transaction(mut planned))) => {
             let run = dispatch.gather(limits, gaps).submit_transaction(&mut planned, rest, batch, number);
             (entry, run.map_or(Awaited::Task(Task::Transaction(planned)), Awaited::Run))

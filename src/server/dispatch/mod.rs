@@ -32,7 +32,7 @@ pub mod routing;
 pub mod run;
 mod screen;
 pub mod scripts;
-mod spanning;
+pub mod spanning;
 pub mod step;
 mod subscribing;
 mod transaction;

@@ -1,6 +1,7 @@
 //! Which requests of the standalone port span the slots of database 0's shards, and their routing and admission as one
 //! [plan](crate::server::two_phase::plan).
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use slotcast_base::version;
@@ -9,6 +10,7 @@ use slotcast_command::needs::needs;
 use slotcast_command::spec::Command;
 use slotcast_keyspace::locked::Needs;
 use slotcast_session::Session;
+use slotcast_session::entry::Entry;
 use slotcast_session::state::transaction::{Queued, Watched};
 use slotcast_shard::Shard;
 use slotcast_shard::unit::Resolved;
@@ -16,11 +18,38 @@ use slotcast_wire::args::Args;
 use slotcast_wire::slot::slot_of;
 
 use crate::server::dispatch::admission::Admission;
+use crate::server::dispatch::queued::on_keys;
 use crate::server::dispatch::routing::Router;
 use crate::server::dispatch::routing::standalone::database_of_all;
 use crate::server::dispatch::step::{Position, Refusal, Spanning};
 use crate::server::dispatch::turn::Turn;
 use crate::server::two_phase::plan::{Planner, measure};
+
+/// Consecutive requests and transactions of a connection that execute as one across slots.
+pub struct Joint {
+    pub spanning: Spanning,
+    pub joiners: Vec<Joiner>,
+}
+
+/// One of them.
+pub struct Joiner {
+    /// Its place in the connection's input.
+    pub bytes: Range<usize>,
+    /// Its row, or that of EXEC.
+    pub entry: &'static Entry,
+    /// Its data requests.
+    pub queued: Queued,
+    pub is_transaction: bool,
+    /// As [`Block::multi`](crate::server::dispatch::run::Block::multi).
+    pub multi: Option<&'static Entry>,
+}
+
+impl Joiner {
+    /// Its data requests.
+    pub fn resolved(&self) -> impl Iterator<Item = Resolved<'_>> {
+        on_keys(&self.queued).map(|(entry, args)| (entry.command, args.as_args()))
+    }
+}
 
 /// Whether this client's requests can span shards now.
 fn is_offered(turn: &Turn<'_>) -> bool {

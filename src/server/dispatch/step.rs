@@ -164,6 +164,16 @@ pub enum Task {
     Backup(Box<Backup>),
 }
 
+impl Task {
+    /// Whether it is a command or a transaction across slots.
+    pub fn spans_slots(&self) -> bool {
+        match self {
+            Task::Transaction(planned) => matches!(planned.plan, Plan::Spanning(_)),
+            task => matches!(task, Task::Spanning(_)),
+        }
+    }
+}
+
 /// A transaction that its connection has to wait for.
 pub struct Planned {
     pub queued: Queued,

@@ -126,8 +126,8 @@ fn keys_of<'a>(command: &Command, args: Args<'a>) -> impl Iterator<Item = &'a [u
     command.key_positions(args).unwrap_or_default().into_iter().map(move |at| args.at(at as usize))
 }
 
-/// A command whose parts can fail by themselves is gathered, so that it fails whole.
-fn is_split(command: &Command) -> bool {
+/// Whether a command over several slots is split. One whose parts can fail by themselves is gathered, so that it fails whole.
+pub fn is_split(command: &Command) -> bool {
     command.splits && command.validates.is_none()
 }
 

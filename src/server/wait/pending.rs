@@ -14,6 +14,7 @@ use tokio::time::Instant;
 use crate::server::connection::input::Input;
 use crate::server::dispatch::afar::Afar;
 use crate::server::dispatch::run::Run;
+use crate::server::dispatch::spanning::Joint;
 use crate::server::dispatch::step::{Obstacle, Plan, Task};
 
 /// The answer to a write that was proposed and may or may not take effect.
@@ -70,6 +71,8 @@ impl Pending {
 pub enum Awaited {
     /// The logs' answers to it and to the requests behind it.
     Run(Run),
+    /// The outcome of it and of the requests behind it, which execute as one across slots.
+    Joint(Box<Joint>),
     /// The end of what keeps it from beginning.
     Obstacle(Obstacle),
     /// Its answer.
@@ -132,6 +135,7 @@ impl Awaited {
                 let has_messages = run.is_mixed && run.members.iter().any(|member| member.messages.is_some());
                 return Conduct { has_begun: true, is_finished_first: has_messages || run.has_pops, ..held };
             }
+            Awaited::Joint(_) => return Conduct { has_begun: true, ..held },
             Awaited::Obstacle(obstacle) => return obstacle.conduct(),
             Awaited::Task(task) => task,
         };
@@ -164,7 +168,7 @@ impl Awaited {
         match self {
             Awaited::Run(_) => true,
             Awaited::Obstacle(obstacle) => obstacle.keeps_confirmations(),
-            Awaited::Task(_) => false,
+            Awaited::Joint(_) | Awaited::Task(_) => false,
         }
     }
 
@@ -175,7 +179,7 @@ impl Awaited {
             Awaited::Run(run) => run.has_scripts,
             Awaited::Obstacle(obstacle) => matches!(obstacle, Obstacle::Script | Obstacle::Lock(_)),
             Awaited::Task(Task::Transaction(planned)) => matches!(planned.plan, Plan::Perform(..)),
-            Awaited::Task(_) => false,
+            Awaited::Joint(_) | Awaited::Task(_) => false,
         }
     }
 

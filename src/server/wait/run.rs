@@ -110,7 +110,7 @@ impl Connection {
         }
     }
 
-    fn conclude_first(&mut self) -> Deferred {
+    pub(super) fn conclude_first(&mut self) -> Deferred {
         let mut input = std::mem::take(&mut self.input);
         let mut output = std::mem::take(&mut self.output);
         let length = self.conclude_due(&mut input, 0, &mut output);

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use bytes::Bytes;
 use slotcast_command::error::CommandError;
 use slotcast_command::table::row_of;
 use slotcast_event_loop::class::Class;
@@ -21,6 +22,8 @@ use crate::server::connection::Connection;
 use crate::server::dispatch::piece::first_request;
 use crate::server::dispatch::queued::on_keys;
 use crate::server::dispatch::requester::aborted;
+use crate::server::dispatch::run::{self, Block, Member, Placement};
+use crate::server::dispatch::spanning::{Joiner, Joint};
 use crate::server::dispatch::step::Spanning;
 use crate::server::script::attendant::bytes_of;
 use crate::server::script::caller::Postponed;
@@ -94,6 +97,53 @@ impl Connection {
         };
         self.send_later(error);
         Deferred::Answered
+    }
+
+    /// The same for several requests and transactions. Their replies are kept in the input, as those of a run are.
+    pub(super) async fn take_joint(&mut self, Joint { spanning, joiners }: &mut Joint) -> Deferred {
+        let requests = Vec::from_iter(joiners.iter().flat_map(Joiner::resolved));
+        let outcome = match self.coordinate(spanning, &requests, None).await {
+            Ok((bytes, ends, took)) => Ok((Bytes::from(bytes), ends, took / joiners.len() as u32)),
+            Err(Ending::Unanswered) => Err(Bytes::from(bytes_of(&UNANSWERED))),
+            Err(Ending::Uncertain) => Err(Bytes::from(uncertain())),
+            Err(ending) => {
+                if let Some(first) = joiners.first_mut().filter(|first| first.is_transaction) {
+                    self.session.transaction.restore(std::mem::take(&mut first.queued));
+                }
+                // An error may be that of any of them.
+                self.deadlines.goes_alone = matches!(ending, Ending::Failed(_));
+                return if self.deadlines.goes_alone { Deferred::Again } else { Deferred::rejected() };
+            }
+        };
+        let mut all = Vec::with_capacity(joiners.len());
+        let mut answered = 0usize;
+        for Joiner { bytes, entry, queued, is_transaction, multi } in joiners.drain(..) {
+            let own = answered..answered + queued.requests.len();
+            answered = own.end;
+            let mut block = Block { queued, multi, ..Block::default() };
+            let (reply, took) = match &outcome {
+                Ok((replies, ends, took)) => {
+                    let end_of = |count: usize| count.checked_sub(1).map_or(0, |last| ends[last]);
+                    let start = end_of(own.start);
+                    block.executed =
+                        Some((ends[own.clone()].iter().map(|end| end - start).collect(), (*took).into()));
+                    (replies.slice(start..end_of(own.end)), Some(*took))
+                }
+                Err(error) => (error.clone(), None),
+            };
+            let placement = if is_transaction {
+                Placement::Transaction(None, Box::new(block))
+            } else {
+                Placement::Piece(0)
+            };
+            all.push(run::Executed {
+                reply,
+                took,
+                ..run::Executed::of(Member { bytes, entry, placement, messages: None })
+            });
+        }
+        self.input.keep(all);
+        self.conclude_first()
     }
 
     /// Waits until a slot that a read needs may be free. False: it has waited long enough.

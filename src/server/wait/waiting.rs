@@ -211,6 +211,7 @@ impl Connection {
     async fn wait_for(&mut self, pending: &mut Pending) -> Deferred {
         let task = match &mut pending.awaited {
             Awaited::Run(run) => return self.take_run(run).await,
+            Awaited::Joint(joint) => return Box::pin(self.take_joint(joint)).await,
             Awaited::Obstacle(obstacle) => {
                 return self.overcome_unless_closed(obstacle, pending.entry.name).await;
             }

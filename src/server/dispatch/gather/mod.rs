@@ -13,8 +13,11 @@
 //! | all from MULTI to EXEC | as one step: [`transactions`] |
 //! | a message | between two steps: [`messages`] |
 //! | any other command of the session, or a malformed request | it is put off until its turn |
+//!
+//! What spans shards as one joins no run, only its like: [`joint`].
 
 mod draft;
+mod joint;
 mod messages;
 mod steps;
 mod transactions;
