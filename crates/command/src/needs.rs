@@ -72,6 +72,14 @@ pub fn reaches_beyond(command: &Command, args: Args<'_>) -> bool {
         && SortOptions::parse(args, true).is_ok_and(|options| options.reaches_beyond(args.at(1)).is_some())
 }
 
+/// Whether it reads keys by a pattern, in whichever slots.
+pub fn reads_by_pattern(command: &Command, args: Args<'_>) -> bool {
+    let has_pattern =
+        |options: SortOptions<'_>| options.by.iter().chain(&options.get).any(|name| name.contains(&b'*'));
+    command.keys.iter().any(|spec| matches!(spec.find, Find::ByContent))
+        && SortOptions::parse(args, true).is_ok_and(has_pattern)
+}
+
 /// What requests need together (MULTI). A walk beside others needs all slots: it would lock some while others are
 /// held.
 pub fn union_of(all: impl IntoIterator<Item = Needs>) -> Needs {

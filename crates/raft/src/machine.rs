@@ -68,7 +68,7 @@ pub trait Machine: Send + 'static {
     fn note_gap(&mut self, _missing: u64) {}
 
     /// An entry is left out here, as an operator has asked.
-    fn note_skip(&mut self) {}
+    fn note_skip(&mut self, _entry: &[u8]) {}
 
     /// The threads on which it is called, and its cuts and staged states. By default Raft's own tasks do that: then every call
     /// must be short, and a panic is not [contained](crate::halt).

@@ -20,9 +20,11 @@ use slotcast_wire::slot::slot_of;
 use crate::server::dispatch::admission::Admission;
 use crate::server::dispatch::queued::on_keys;
 use crate::server::dispatch::routing::Router;
-use crate::server::dispatch::routing::standalone::database_of_all;
-use crate::server::dispatch::step::{Position, Refusal, Spanning};
+use crate::server::dispatch::routing::standalone::{cross_slot, database_of_all};
+use crate::server::dispatch::scripts::Scripted;
+use crate::server::dispatch::step::{Obstacle, Position, Refusal, Spanning};
 use crate::server::dispatch::turn::Turn;
+use crate::server::two_phase::gathering::gathered_keys;
 use crate::server::two_phase::plan::{Planner, measure};
 
 /// Consecutive requests and transactions of a connection that execute as one across slots.
@@ -88,6 +90,16 @@ pub fn spans_slots(turn: &Turn<'_>, session: &Session, queued: &Queued, data: &[
     spans && matches!(database_of_all(turn, session, queued, data), Ok(0))
 }
 
+/// As [`Obstacle::hold_of`], for requests that read as one on this node.
+pub fn wait_for_holds(shard: &Arc<Shard>, scripted: Scripted<'_>) -> Result<(), Obstacle> {
+    if !shard.holds.is_any() {
+        return Ok(());
+    }
+    let watched = scripted.watched.unwrap_or_default().iter().map(|(key, _)| Needs::Slot(slot_of(key)));
+    let named = scripted.requests.iter().filter_map(|(command, args)| needs(command, *args).ok());
+    watched.chain(named).try_for_each(|needs| Obstacle::hold_of(shard, &needs))
+}
+
 /// Routes and admits requests that execute as one across slots.
 pub fn plan_spanning<'a>(
     turn: &Turn<'a>,
@@ -103,9 +115,10 @@ pub fn plan_spanning<'a>(
         }
     }
     let bytes = measure(requests, watched)?;
+    let gathered_keys = gathered_keys(requests).ok_or_else(|| cross_slot(turn, session))?;
     let holder_of = |slot| router.shard_for_write(turn, session, 0, slot).map(Arc::<Shard>::clone);
-    let (plan, layout) =
-        Planner::new(holder_of, session.tracking.remembers()).plan(requests, watched, bytes)?;
+    let planner = Planner::new(holder_of, gathered_keys, session.tracking.remembers());
+    let (plan, layout) = planner.plan(requests, watched, bytes)?;
     let gathered = Vec::from_iter(plan.gathered.iter().map(|(command, args)| (*command, args.as_args())));
     for (nth, share) in plan.shares.iter().enumerate() {
         let mut requests = share.resolved();

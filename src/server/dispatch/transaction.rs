@@ -43,7 +43,7 @@ use crate::server::dispatch::run::Block;
 use crate::server::dispatch::scripts::busy::{held_by_script, wait_for_renewal, wait_for_script};
 use crate::server::dispatch::scripts::in_place::{InPlace, Unfinished};
 use crate::server::dispatch::scripts::{Scripted, holding};
-use crate::server::dispatch::spanning::{plan_spanning, spanned_slot, spans_slots};
+use crate::server::dispatch::spanning::{plan_spanning, spanned_slot, spans_slots, wait_for_holds};
 use crate::server::dispatch::step::{Obstacle, Plan, Planned, Position, Refusal, Step, Task};
 use crate::server::dispatch::subscribing::{Listening, answer_message, publish};
 use crate::server::dispatch::turn::Turn;
@@ -249,7 +249,7 @@ impl Dispatch<'_> {
         let data = scripted.requests;
         let watched = scripted.watched.unwrap_or_default();
         let has_scripts = data.iter().any(|(command, _)| command.runs_scripts());
-        Obstacle::hold_of(shard, &scripted.slot.map_or(Needs::Nothing, Needs::Slot)).map_err(Step::Retry)?;
+        wait_for_holds(shard, scripted).map_err(Step::Retry)?;
         let mut bytes = Vec::new();
         let mut stopwatch = Stopwatch::start();
         // The stamp is taken first: what is read may be newer, never older.

@@ -113,6 +113,14 @@ async fn answer_as_leader(
                     break vec![Outcome::Running.bytes().into(); errands.len()];
                 }
             };
+            if let [only] = errands
+                && let Some(slot) = first_held(shard, only).filter(|_| !is_final)
+            {
+                match timeout_at(until, shard.holds.until(|holds| !holds.has(slot))).await {
+                    Ok(()) => continue,
+                    Err(_) => break outcomes,
+                }
+            }
             if is_final
                 || timeout_at(until, group.until_applied(applied + 1)).await.is_err()
                 || Instant::now() >= until
@@ -184,7 +192,7 @@ fn look(
     for errand in errands {
         // A reply for which the answer has no room is not made, nor one that could make those before it miss their call.
         let is_full = length > MAX_JOINED || length > 0 && Instant::now() >= until;
-        let is_held = begins_at_hold(first, &errand);
+        let is_held = first_held(first, &errand).is_some();
         let is_put_off = is_full && matches!(errand, Errand::Read { .. }) || is_held && !is_alone;
         meets_hold |= is_held && is_alone;
         let mut probed = probe(first, &errand, priority);
@@ -204,19 +212,18 @@ fn look(
     Some(Ok((outcomes, is_final && !meets_hold)))
 }
 
-/// Whether an errand's first key is in a slot that a transaction holds. Alone it waits for that; otherwise its sender repeats it alone.
-fn begins_at_hold(first: &Shard, errand: &Errand<'_>) -> bool {
-    let is_held = |encoded: &&[u8]| {
-        let mut request = Request::default();
-        let needs = parse_logged(encoded, &mut request)
-            .and_then(|command| needs(command, request.args(encoded)).ok());
-        needs.is_some_and(|needs| first.holds.first_of(&needs).is_some())
-    };
+/// The slot of an errand's first key, if a transaction holds it. Alone the errand waits for that; otherwise its sender repeats it alone.
+fn first_held(first: &Shard, errand: &Errand<'_>) -> Option<u16> {
     match errand {
-        _ if !first.holds.is_any() => false,
-        Errand::Read { database: 0, requests, .. } => requests.first().is_some_and(is_held),
-        Errand::Watch(0, key) => first.holds.has(slot_of(key)),
-        _ => false,
+        _ if !first.holds.is_any() => None,
+        Errand::Read { database: 0, requests, .. } => {
+            let encoded = requests.first()?;
+            let mut request = Request::default();
+            let command = parse_logged(encoded, &mut request)?;
+            first.holds.first_of(&needs(command, request.args(encoded)).ok()?)
+        }
+        Errand::Watch(0, key) => first.holds.first_of(&Needs::Slot(slot_of(key))),
+        _ => None,
     }
 }
 

@@ -28,7 +28,7 @@ use slotcast_shard::log::request::{may_allocate, parse_logged};
 use slotcast_shard::log::selection::Sorted;
 use slotcast_shard::script::job::Job;
 use slotcast_shard::script::renewal::ReadsBetween;
-use slotcast_shard::two_phase::step::{Part, part_of};
+use slotcast_shard::two_phase::step::{TwoPhaseStep, part_of};
 use slotcast_wire::args::OwnedArgs;
 use slotcast_wire::request::Request;
 use smallvec::SmallVec;
@@ -339,7 +339,6 @@ pub(super) fn examine<'w>(
         }
         false => Login::vouched_for(users, write.user).ok_or(Refusal::Lasting(UNKNOWN_USER))?,
     };
-    let has_replica = write.tag.kept.is_none();
     on_behalf(server, login, |remote| {
         let (mut steps, mut units, mut scripts) =
             (Vec::new(), Units::of(write.units), write.scripts.iter().peekable());
@@ -350,19 +349,19 @@ pub(super) fn examine<'w>(
                     let databases =
                         script.databases.iter().flat_map(|databases| &databases.requests).copied();
                     let requests = databases.chain(std::iter::repeat(0)).zip(script.requests.iter().copied());
-                    check(remote, shard, &Vec::from_iter(requests), write, has_replica)
+                    check(remote, shard, &Vec::from_iter(requests), write)
                         .and_then(|()| job(remote, shard, script))
                 }
                 None => match units.next_whole() {
                     Some((_, (_, at), Ok(Unit::Request(request)))) => {
-                        check(remote, shard, &[(at.database, request)], write, has_replica)
+                        check(remote, shard, &[(at.database, request)], write)
                     }
                     Some((_, (_, at), Ok(Unit::Transaction { requests, .. }))) => {
                         Sorted::of(at, &[], &requests)
                             .map_err(|_| Refusal::Lasting(UNREADABLE))
-                            .and_then(|sorted| check(remote, shard, &sorted.requests, write, has_replica))
+                            .and_then(|sorted| check(remote, shard, &sorted.requests, write))
                     }
-                    Some((_, _, Ok(Unit::TwoPhase(body)))) => check_part(remote, shard, part_of(body), write),
+                    Some((_, _, Ok(Unit::TwoPhase(body)))) => check_step(remote, shard, body, write),
                     _ => Err(Refusal::Lasting(UNREADABLE)),
                 }
                 .map(|()| PieceStep::Logged),
@@ -380,16 +379,33 @@ pub(super) fn examine<'w>(
 }
 
 /// Admits the part that a step of a transaction across shards brings. The steps without one end holds, and are never refused.
-fn check_part(
+fn check_step(
     remote: &mut Remote<'_>,
     shard: &Arc<Shard>,
-    part: Option<Part<'_>>,
+    body: &[u8],
     write: &Write<'_>,
 ) -> Result<(), Refusal> {
-    let Some(part) = part else { return Ok(()) };
-    wait_for_script(remote.turn, shard, &Needs::Slots(part.slots.iter().copied().collect()))?;
-    let requests = Vec::from_iter(part.all_requests().map(|request| (0, request)));
-    check(remote, shard, &requests, write, write.tag.kept.is_none() && part.results.is_empty())
+    let (id, part) = match TwoPhaseStep::read(body).map_err(|_| Refusal::Lasting(UNREADABLE))? {
+        TwoPhaseStep::Hold { id, part, .. } | TwoPhaseStep::Commit { id, part, .. } => (id, part),
+        _ => return Ok(()),
+    };
+    // The requests of a holder were admitted with its hold, and a script may be waiting for it.
+    if !shard.holds.is_holder(id) {
+        wait_for_script(remote.turn, shard, &Needs::Slots(part.slots.iter().copied().collect()))?;
+        return check(
+            remote,
+            shard,
+            &Vec::from_iter(part.requests.iter().map(|request| (0, *request))),
+            write,
+        );
+    }
+    let owned = Vec::from_iter(part.results.iter().filter_map(|encoded| {
+        let mut request = Request::default();
+        Some((parse_logged(encoded, &mut request)?, request, *encoded))
+    }));
+    let results =
+        Vec::from_iter(owned.iter().map(|(command, request, encoded)| (*command, request.args(encoded))));
+    remote.admission.admit_results(remote.turn, remote.session, shard, &results, part.may_grow)
 }
 
 /// Whether a batch stores what its sender has computed, and so could not admit.
@@ -401,14 +417,13 @@ const UNKNOWN_USER: CommandError = CommandError::text("NOPERM The shard's leader
 const UNREADABLE: CommandError =
     CommandError::text("ERR The shard's leader does not understand this request");
 
-/// Admits requests that execute as one, each in its database. Of those that their sender `has_admitted`, only scripts' reservations,
+/// Admits requests that execute as one, each in its database. Of those whose sender has a replica, only scripts' reservations,
 /// allocations and the disk are left to ask.
 fn check(
     remote: &mut Remote<'_>,
     shard: &Arc<Shard>,
     requests: &[(u32, &[u8])],
     write: &Write<'_>,
-    has_admitted: bool,
 ) -> Result<(), Refusal> {
     let databases = SmallVec::<[u32; 4]>::from_iter(requests.iter().map(|(database, _)| *database));
     let shard = shard.database(databases.first().copied().unwrap_or(0));
@@ -421,7 +436,7 @@ fn check(
         Vec::from_iter(parsed.iter().map(|(command, request, encoded)| (*command, request.args(encoded))));
     let Remote { turn, session, admission, .. } = remote;
     // An element that is put back has had its room, and may not fail.
-    if write.may_fail && !has_admitted {
+    if write.may_fail && write.tag.kept.is_some() {
         return admission.admit(turn, session, shard, &requests, Some(&databases), Position::Further);
     }
     admission.admit_forwarded(turn, session, shard, &requests, &databases, write.may_fail)

@@ -5,12 +5,14 @@
 //! ascending order, waiting at each. Whoever waits thus holds only lower shards, so transactions cannot deadlock.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
 use slotcast_base::id::GroupId;
+use slotcast_base::time::Millis;
 use slotcast_base::version::NEWEST;
 use slotcast_command::error::CommandError;
 use slotcast_shard::Shard;
@@ -19,7 +21,7 @@ use slotcast_shard::log::mailbox::{Hold, ReturnAddress};
 use slotcast_shard::log::piece::{Piece, PieceStep, outcome_timeout};
 use slotcast_shard::log::proposal::two_phase_unit;
 use slotcast_shard::two_phase::scratch::{Computed, Failure, Fetched, Results};
-use slotcast_shard::two_phase::step::{TransactionId, TwoPhaseStep};
+use slotcast_shard::two_phase::step::{Part, TransactionId, TwoPhaseStep};
 use slotcast_wire::reply::Proto;
 use tokio::time::{Instant, timeout_at};
 
@@ -72,6 +74,13 @@ pub struct Coordinator {
     pub messages: Option<SharedClient>,
 }
 
+/// The answer to a hold.
+struct Held {
+    replies: Replies,
+    /// As [`Fetched::between`].
+    between: Range<Millis>,
+}
+
 /// The id under which holds are taken, and how many of the first shares may have one.
 struct Attempt {
     id: TransactionId,
@@ -106,6 +115,7 @@ impl Coordinator {
                 return if matches!(ending, Ending::Uncertain) { Ending::Refused } else { ending };
             }
         };
+        self.server.context.metrics.note_turn(0, computed.lookups.hits, computed.lookups.misses);
         let finished = join_all(others.iter().map(|share| self.finish(attempt.id, share))).await;
         let scratch = Replies { bytes: computed.bytes, ends: computed.ends, ..Replies::default() };
         let mut replies =
@@ -113,7 +123,7 @@ impl Coordinator {
         for (share, finished) in others.iter().zip(finished) {
             match finished {
                 Some(finished) => _ = replies.insert(Place::Shard(share.holder.id), finished),
-                None if !share.has_requests() => {}
+                None if !share.has_requests() && !self.tracks(share) => {}
                 None if has_effects => return Ending::Unanswered,
                 None => return Ending::Refused,
             }
@@ -190,27 +200,39 @@ impl Coordinator {
         share: &'a Share,
         waits: bool,
         results: Option<&Results>,
-    ) -> impl Future<Output = Result<Replies, Ending>> + use<'a> {
+    ) -> impl Future<Output = Result<Held, Ending>> + use<'a> {
         let wanted = share.wanted.iter().filter(|_| results.is_none()).map(|key| &**key).collect();
-        let step =
-            TwoPhaseStep::Hold { id, decider: self.decider(), waits, wanted, part: share.part(results) };
+        let step = TwoPhaseStep::Hold {
+            id,
+            decider: self.decider(),
+            waits,
+            wanted,
+            part: self.part(share, results),
+        };
         let (reply, answer) = ReturnAddress::here();
         // Its reads count when they execute.
         let asker = Asker { tracking: false, no_loop: false, ..self.asker };
         share.holder.outbound.submit(Piece { asker, ..self.piece(reply) }, two_phase_unit(&step));
-        async move { outcome(answer).await.map_err(|setback| Ending::of(setback, share)) }
+        let clock = self.server.context.clock;
+        let asked = clock.now();
+        async move {
+            let replies = outcome(answer).await.map_err(|setback| Ending::of(setback, share))?;
+            Ok(Held { replies, between: asked..clock.now() })
+        }
     }
 
-    async fn compute(&self, fetched: Vec<Replies>) -> Result<Computed, Ending> {
+    async fn compute(&self, fetched: Vec<Held>) -> Result<Computed, Ending> {
         let (server, plan, proto) = (self.server.clone(), self.plan.clone(), self.proto);
-        let bytes = plan.bytes + fetched.iter().map(|replies| replies.bytes.len()).sum::<usize>();
+        let bytes = plan.bytes + fetched.iter().map(|held| held.replies.bytes.len()).sum::<usize>();
         let rules = server.context.view().map_or(NEWEST, |view| view.topology.version);
         let seed = plan.shares.first().map_or(0, |share| share.holder.stamp.seed());
         let compute = move || {
             let each = plan.shares.iter().zip(&fetched);
-            let fetched = Vec::from_iter(
-                each.map(|(share, replies)| Fetched { keys: &share.wanted, values: replies.first() }),
-            );
+            let fetched = Vec::from_iter(each.map(|(share, held)| Fetched {
+                keys: &share.wanted,
+                values: held.replies.first(),
+                between: held.between.clone(),
+            }));
             let requests =
                 Vec::from_iter(plan.gathered.iter().map(|(command, args)| (*command, args.as_args())));
             server.scratch.compute(&fetched, &requests, (proto, rules, seed))
@@ -233,7 +255,8 @@ impl Coordinator {
     ) -> Result<Replies, Ending> {
         let others =
             self.plan.shares.iter().map(|share| share.holder.id).filter(|shard| *shard != decider.holder.id);
-        let step = TwoPhaseStep::Commit { id, participants: others.collect(), part: decider.part(results) };
+        let step =
+            TwoPhaseStep::Commit { id, participants: others.collect(), part: self.part(decider, results) };
         let (mut reply, answer) = ReturnAddress::here();
         if let Some(caller) = self.messages.clone() {
             reply.held.push_back(Hold { step: Some(0), is_inside: true, caller });
@@ -248,11 +271,11 @@ impl Coordinator {
 
     /// The replies of a share; `None`: they are lost. If it fails, the shard's leader finishes the hold.
     async fn finish(&self, id: TransactionId, share: &Share) -> Option<Replies> {
-        let unit = two_phase_unit(&TwoPhaseStep::Finish(id));
+        let unit = two_phase_unit(&TwoPhaseStep::Finish { id, may_be_late: !self.tracks(share) });
         let submit = |holder: &Shard| {
             let (reply, answer) = ReturnAddress::here();
             let mut described = Vec::new();
-            if self.asker.tracking && holder.outbound.is_relayed {
+            if self.tracks(share) && holder.outbound.is_relayed {
                 described = two_phase_unit(&TwoPhaseStep::Commit {
                     id,
                     participants: Vec::new(),
@@ -277,6 +300,15 @@ impl Coordinator {
         for share in &self.plan.shares[..attempt.asked] {
             drop(send(&share.holder, &TwoPhaseStep::Release(attempt.id)));
         }
+    }
+
+    fn part<'a>(&self, share: &'a Share, results: Option<&'a Results>) -> Part<'a> {
+        Part { is_resp3: self.proto == Proto::Resp3, may_grow: self.plan.may_grow, ..share.part(results) }
+    }
+
+    /// Whether the client has to be registered as a reader when a share executes.
+    fn tracks(&self, share: &Share) -> bool {
+        self.asker.tracking && share.has_reads()
     }
 
     fn decider(&self) -> GroupId {

@@ -1,8 +1,7 @@
 //! How requests that execute as one are divided among the shards, and their replies put together again.
 //!
-//! A request within one slot executes in its shard, and so does each part of one that may be split. Any other request over several
-//! slots is *gathered*: it executes on its coordinator's [scratch keyspace](slotcast_shard::two_phase::scratch). So do all other
-//! requests for those slots, since they must see its effects and it theirs.
+//! A request within one slot executes in its shard, and so does each part of one that may be split, unless its keys are
+//! [gathered](super::gathering).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -10,7 +9,7 @@ use std::sync::Arc;
 use slotcast_base::id::GroupId;
 use slotcast_command::error::CommandError;
 use slotcast_command::needs::needs;
-use slotcast_command::spec::Command;
+use slotcast_command::spec::{Command, Flags};
 use slotcast_keyspace::locked::Needs;
 use slotcast_keyspace::memory::slot::KeyVersion;
 use slotcast_session::state::transaction::Watched;
@@ -23,6 +22,7 @@ use slotcast_wire::reply::{Proto, Reply};
 use slotcast_wire::slot::slot_of;
 
 use crate::server::split::Split;
+use crate::server::two_phase::gathering::{is_split, keys_of};
 
 /// Keys that a transaction across shards names at most, each as often as it does. Its slots are held until all have executed.
 const MAX_KEYS: usize = 200_000;
@@ -62,6 +62,11 @@ impl Share {
         !self.requests.is_empty()
     }
 
+    /// Whether a tracking client reads any of its keys.
+    pub fn has_reads(&self) -> bool {
+        !self.tracked.is_empty() || self.requests.iter().any(|(command, _)| !command.is_write())
+    }
+
     /// As the log has it, with what was computed for it.
     pub fn part<'a>(&'a self, results: Option<&'a Results>) -> Part<'a> {
         let events = results.iter().flat_map(|results| &results.events);
@@ -71,6 +76,8 @@ impl Share {
             key: &it.key,
         });
         Part {
+            is_resp3: false,
+            may_grow: false,
             slots: self.slots.clone(),
             watched: self.watched.iter().map(|(key, version)| (&**key, *version)).collect(),
             requests: self.requests.iter().map(|(_, args)| args.encoded()).collect(),
@@ -108,6 +115,8 @@ pub struct Plan {
     pub shares: Vec<Share>,
     /// What executes on the scratch keyspace.
     pub gathered: Vec<(&'static Command, OwnedArgs)>,
+    /// Whether one of those is refused when memory is full.
+    pub may_grow: bool,
     /// Whether any request may change a key.
     pub writes: bool,
     /// Bytes of the requests and the watched keys.
@@ -122,34 +131,19 @@ pub fn measure(requests: &[Resolved<'_>], watched: &[Watched]) -> Result<usize, 
     if bytes > MAX_BYTES || keys + watched.len() > MAX_KEYS { Err(TOO_LARGE) } else { Ok(bytes) }
 }
 
-fn keys_of<'a>(command: &Command, args: Args<'a>) -> impl Iterator<Item = &'a [u8]> + use<'a> {
-    command.key_positions(args).unwrap_or_default().into_iter().map(move |at| args.at(at as usize))
-}
-
-/// Whether a command over several slots is split. One whose parts can fail by themselves is gathered, so that it fails whole.
-pub fn is_split(command: &Command) -> bool {
-    command.splits && command.validates.is_none()
-}
-
 /// A plan in the making. `holder_of` routes a slot.
-pub struct Planner<F> {
+pub struct Planner<'r, F> {
     holder_of: F,
     is_tracking: bool,
     shares: BTreeMap<GroupId, Share>,
-    gathered_slots: BTreeSet<u16>,
+    gathered_keys: BTreeSet<&'r [u8]>,
     plan: Plan,
 }
 
-impl<E, F: FnMut(u16) -> Result<Arc<Shard>, E>> Planner<F> {
+impl<'r, E, F: FnMut(u16) -> Result<Arc<Shard>, E>> Planner<'r, F> {
     /// `is_tracking`: the client wants to hear of changes of what it reads.
-    pub fn new(holder_of: F, is_tracking: bool) -> Self {
-        Planner {
-            holder_of,
-            is_tracking,
-            shares: BTreeMap::new(),
-            gathered_slots: BTreeSet::new(),
-            plan: Plan::default(),
-        }
+    pub fn new(holder_of: F, gathered_keys: BTreeSet<&'r [u8]>, is_tracking: bool) -> Self {
+        Planner { holder_of, is_tracking, shares: BTreeMap::new(), gathered_keys, plan: Plan::default() }
     }
 
     /// Divides requests of so many `bytes`. They and the watched keys have one slot at least.
@@ -159,22 +153,14 @@ impl<E, F: FnMut(u16) -> Result<Arc<Shard>, E>> Planner<F> {
         watched: &[Watched],
         bytes: usize,
     ) -> Result<(Plan, Layout), E> {
-        let all_needs = Vec::from_iter(requests.iter().map(|(command, args)| needs(command, *args).ok()));
-        for (needs, (command, _)) in all_needs.iter().zip(requests) {
-            if let Some(Needs::Slots(slots)) = needs
-                && !is_split(command)
-            {
-                self.gathered_slots.extend(slots);
-            }
-        }
         for Watched { key, stamp, .. } in watched {
             self.share_of(slot_of(key))?.watched.push((key.clone(), *stamp));
         }
         let mut sources = Vec::with_capacity(requests.len());
-        for (needs, &(command, args)) in all_needs.iter().zip(requests) {
+        for &(command, args) in requests {
             self.plan.writes |= command.may_change(args);
-            sources.push(match needs {
-                Some(Needs::Slot(slot)) => Source::Whole(self.place(*slot, command, args.into())?),
+            sources.push(match needs(command, args).ok() {
+                Some(Needs::Slot(slot)) => Source::Whole(self.place(slot, command, args.into())?),
                 Some(Needs::Slots(_)) if is_split(command) => self.split(command, args)?,
                 Some(Needs::Slots(_)) => Source::Whole(self.gather(command, args.into())?),
                 // It is about scripts or functions, which all shards have.
@@ -204,7 +190,9 @@ impl<E, F: FnMut(u16) -> Result<Arc<Shard>, E>> Planner<F> {
     }
 
     fn place(&mut self, slot: u16, command: &'static Command, args: OwnedArgs) -> Result<Place, E> {
-        if self.gathered_slots.contains(&slot) {
+        if !self.gathered_keys.is_empty()
+            && keys_of(command, args.as_args()).any(|key| self.gathered_keys.contains(key))
+        {
             return self.gather(command, args);
         }
         let share = self.share_of(slot)?;
@@ -215,7 +203,8 @@ impl<E, F: FnMut(u16) -> Result<Arc<Shard>, E>> Planner<F> {
     fn split(&mut self, command: &'static Command, args: Args<'_>) -> Result<Source, E> {
         let split = match Split::of(command, args) {
             Ok(split) => split,
-            Err(error) => return Ok(Source::Error(error)),
+            // Every plan has a share, also if it has no other request.
+            Err(error) => return self.share_of(slot_of(args.at(1))).map(|_| Source::Error(error)),
         };
         let parts = split.slots().zip(split.requests());
         parts.map(|(slot, part)| self.place(slot, command, part)).collect::<Result<_, E>>().map(Source::Parts)
@@ -228,6 +217,7 @@ impl<E, F: FnMut(u16) -> Result<Arc<Shard>, E>> Planner<F> {
             share.wanted.push(key.into());
             share.tracked.extend(is_tracked.then(|| key.into()));
         }
+        self.plan.may_grow |= command.flags.has(Flags::DENYOOM);
         self.plan.gathered.push((command, args));
         Ok(Place::Scratch)
     }

@@ -97,10 +97,10 @@ impl Recovery {
 /// Has the decider settle an abandoned hold's outcome, and carries that out. `None`: it has to be tried again.
 async fn end_hold(server: Arc<Server>, shard: Arc<Shard>, id: TransactionId, decider: GroupId) -> Option<()> {
     let has_committed = has_committed(&server, id, decider).await?;
-    // The lost entry behind a lapsed hold may have been its finish, and may have been skipped because of what that did.
+    // The finish of a lapsed hold is lost, and may have been skipped because of what it did.
     let has_lapsed = shard.holds.inspect(|ledger| Some(ledger.holds.get(&id)?.has_lapsed))?;
     let (step, outcome) = match has_committed && !has_lapsed {
-        true => (TwoPhaseStep::Finish(id), "finished"),
+        true => (TwoPhaseStep::Recover(id), "finished"),
         false => (TwoPhaseStep::Release(id), "released"),
     };
     tracing::debug!("{}: a transaction whose coordinator is silent is {outcome}", shard.id);

@@ -20,6 +20,7 @@ mod scripts;
 mod shards;
 mod shared_connection;
 mod slot_maps;
+mod spanning;
 mod stalled;
 mod stops;
 mod thaws;

@@ -184,7 +184,7 @@ impl Applier {
             EntryPayload::Normal(_) if self.is_vacant => {}
             EntryPayload::Normal(proposal) if self.skips(id.index, &proposal.bytes) => {
                 tracing::warn!("{}: entry {} is skipped, as an operator has asked", self.skips.0, id.index);
-                self.machine.note_skip();
+                self.machine.note_skip(&proposal.bytes);
             }
             EntryPayload::Normal(Proposal { bytes, local }) => {
                 let applied = self.run(|machine| machine.apply(id.index, term_of(&id), &bytes, local));

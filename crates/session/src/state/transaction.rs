@@ -59,14 +59,13 @@ struct WatchIndex {
 
 impl WatchIndex {
     /// Whether `all` has the key of `wanted`. Between calls, `all` may only grow at its end.
-    fn contains(&mut self, all: &[Watched], wanted: &Watched) -> bool {
-        let hash = |watched: &Watched| self.hasher.hash_one((watched.database, &watched.key));
+    fn contains(&mut self, all: &[Watched], wanted: (u32, &[u8])) -> bool {
+        let hash = |watched: &Watched| self.hasher.hash_one((watched.database, &*watched.key));
         for (place, watched) in all.iter().enumerate().skip(self.places.len()) {
             self.places.insert_unique(hash(watched), place, |place| hash(&all[*place]));
         }
-        let is_same =
-            |place: &usize| all[*place].database == wanted.database && all[*place].key == wanted.key;
-        self.places.find(hash(wanted), is_same).is_some()
+        let is_same = |place: &usize| (all[*place].database, &*all[*place].key) == wanted;
+        self.places.find(self.hasher.hash_one(wanted), is_same).is_some()
     }
 }
 
@@ -178,9 +177,15 @@ impl Transaction {
         &self.watched
     }
 
+    /// Whether a key of a database is watched.
+    pub fn is_watching(&mut self, database: u32, key: &[u8]) -> bool {
+        !self.watched.is_empty()
+            && self.index.get_or_insert_default().contains(&self.watched, (database, key))
+    }
+
     /// Watches a key; the first stamp of a key holds. `limit` is `client-query-buffer-limit`.
     pub fn watch(&mut self, watched: Watched, limit: u64) -> Result<(), CommandError> {
-        if !self.watched.is_empty() && self.index.get_or_insert_default().contains(&self.watched, &watched) {
+        if self.is_watching(watched.database, &watched.key) {
             return Ok(());
         }
         let bytes = self.watched_bytes + watched.key.len() + size_of::<Watched>();

@@ -138,11 +138,11 @@ impl Machine for ShardMachine {
     fn note_gap(&mut self, missing: u64) {
         self.has_gap = true;
         self.unfinished.lock().note_gap(missing);
-        self.shard.holds.lapse();
+        self.shard.holds.lapse(|_, _| true);
     }
 
-    fn note_skip(&mut self) {
-        self.shard.holds.lapse();
+    fn note_skip(&mut self, entry: &[u8]) {
+        self.skip_steps(entry);
     }
 
     fn clock(&self) -> Option<Arc<LogClock>> {

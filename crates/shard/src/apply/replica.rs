@@ -80,8 +80,8 @@ impl Machine for Replica {
         self.machine.begin_era(index);
     }
 
-    fn note_skip(&mut self) {
-        self.machine.note_skip();
+    fn note_skip(&mut self, entry: &[u8]) {
+        self.machine.note_skip(entry);
     }
 
     fn workers(&self) -> Workers {

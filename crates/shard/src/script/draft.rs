@@ -1,7 +1,7 @@
 //! What a script does to one shard, on an overlay: the replies it would get, and the unit of the log that will do the same.
 
 use std::cell::OnceCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use slotcast_base::codec::put_bytes;
@@ -58,6 +58,8 @@ pub struct Draft {
     has_own_texts: bool,
     /// See [`Condition::import_switches`].
     import_switches: u64,
+    /// Slots of database 0 that a step of a transaction across shards holds or changes earlier in the same entry.
+    pub unforeseen: BTreeSet<u16>,
 }
 
 impl Draft {
@@ -79,6 +81,7 @@ impl Draft {
             text_positions: BTreeMap::new(),
             unlogged_text_bytes: 0,
             has_own_texts: false,
+            unforeseen: BTreeSet::new(),
         }
     }
 
@@ -102,7 +105,9 @@ impl Draft {
     /// Whether it does, and no transaction holds the slot.
     #[inline]
     pub fn admits(&self, slot: u16) -> bool {
-        self.serves(slot) && (self.selection.database > 0 || !self.shard.holds.has(slot))
+        self.serves(slot)
+            && (self.selection.database > 0
+                || !self.shard.holds.has(slot) && !self.unforeseen.contains(&slot))
     }
 
     /// Whether no move of a slot concerns the selected database.

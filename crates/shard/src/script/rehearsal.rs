@@ -46,6 +46,7 @@ use crate::script::draft::{Draft, put_told, slots_of};
 use crate::script::job::{Answer, Job, Performed};
 use crate::script::{ALLOWANCE, patience};
 use crate::stopwatch::Times;
+use crate::two_phase::step::TwoPhaseStep;
 use crate::unit::{Resolved, seed_of};
 
 /// An overlay that has not been used for so long is freed, with the large values that it keeps.
@@ -337,6 +338,7 @@ impl Rehearsal {
             Unit::EvictUpTo(keys) => {
                 self.follow_removals(keys.iter().map(|(key, version)| (*key, Cause::EvictionUpTo(*version))))
             }
+            Unit::TwoPhase(body) => self.pass_step(TwoPhaseStep::read(body).ok()?),
             // An answer among the units that were sent stands for a step that is not executed.
             Unit::Tag(..) | Unit::Answer([0, ..]) => Some(()),
             _ => None,
@@ -364,9 +366,9 @@ impl Rehearsal {
             // What has come for several slots is refused whole if one has gone, and was not routed by them.
             let is_foreseen = match self.slots {
                 None => {
-                    !shard.ownership.is_partial() && !shard.holds.is_any()
+                    !shard.ownership.is_partial() && !shard.holds.is_any() && self.draft.unforeseen.is_empty()
                         || self.draft.is_pinned()
-                        || slots_of(&needs).all(|slot| shard.admits(slot)) && requests.len() == 1
+                        || slots_of(&needs).all(|slot| self.draft.admits(slot)) && requests.len() == 1
                 }
                 Some(_) => matches!(needs, Needs::Slot(_)) || selection.database > 0,
             };
@@ -411,6 +413,23 @@ impl Rehearsal {
         Some(())
     }
 
+    /// Keeps the scripts behind a step of a transaction across shards from its slots, so that it need not end the entry.
+    fn pass_step(&mut self, step: TwoPhaseStep<'_>) -> Option<()> {
+        match step {
+            TwoPhaseStep::Hold { part, .. } => self.draft.unforeseen.extend(part.slots),
+            TwoPhaseStep::Commit { part, .. } => {
+                self.is_true = false;
+                self.draft.unforeseen.extend(part.slots);
+            }
+            // Its slots are held, unless its hold has lapsed.
+            TwoPhaseStep::Finish { id, .. } | TwoPhaseStep::Recover(id) => {
+                return self.draft.shard.holds.is_holder(id).then_some(());
+            }
+            _ => {}
+        }
+        Some(())
+    }
+
     fn concerns(&self, slot: u16) -> bool {
         self.slots.as_ref().is_none_or(|slots| slots.contains(&slot) && !self.draft.is_pinned())
             && self.draft.admits(slot)
@@ -418,7 +437,8 @@ impl Rehearsal {
 
     /// Runs a script; what it is in its piece then. The replies of a forwarded one go into the entry.
     fn script(&mut self, job: Job, (asker, proto): (Asker, Proto), is_forwarded: bool) -> PieceStep {
-        match job.slot.filter(|slot| !self.draft.shard.admits(*slot)) {
+        match job.slot.filter(|slot| !self.draft.shard.admits(*slot) || self.draft.unforeseen.contains(slot))
+        {
             Some(slot) if !is_forwarded => return PieceStep::Refused(slot),
             None => {}
             Some(_) => return PieceStep::Cut,

@@ -31,7 +31,7 @@ pub struct Hold {
     pub since: Millis,
     /// The last entry by which its coordinator has shown that it lives.
     pub extended: u64,
-    /// Set if an entry was lost behind it, which may have been its end. It then keeps nobody from its slots: the requests behind
+    /// Set if an entry was lost that may have been its end. It then keeps nobody from its slots: the requests behind
     /// that entry must count as they did.
     pub has_lapsed: bool,
     /// Ascending.
@@ -209,12 +209,14 @@ impl Holds {
         self.shrunk.notify_waiters();
     }
 
-    /// An entry is lost: see [`Hold::has_lapsed`].
-    pub(crate) fn lapse(&self) {
-        for hold in self.ledger.lock().holds.values_mut() {
-            hold.has_lapsed = true;
+    /// An entry is lost that may have ended the holds for which this is true: see [`Hold::has_lapsed`].
+    pub(crate) fn lapse(&self, may_have_ended: impl Fn(TransactionId, &Hold) -> bool) {
+        for (id, hold) in &mut self.ledger.lock().holds {
+            if !hold.has_lapsed && may_have_ended(*id, hold) {
+                hold.has_lapsed = true;
+                self.held.remove(&hold.slots);
+            }
         }
-        self.held.replace(&SlotBits::default());
         self.shrunk.notify_waiters();
     }
 

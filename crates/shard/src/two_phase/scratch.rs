@@ -6,7 +6,7 @@
 //! ```
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::Ordering;
+use std::ops::Range;
 
 use parking_lot::Mutex;
 use slotcast_base::codec::{Malformed, put_short, put_short_bytes, read_short, read_short_bytes};
@@ -16,7 +16,7 @@ use slotcast_command::reply_limit::share_limit;
 use slotcast_keyspace::Keyspace;
 use slotcast_keyspace::effect::{Change, Effect, Everybody};
 use slotcast_keyspace::event::Occurrence;
-use slotcast_keyspace::locked::{Execution, Locked, Needs};
+use slotcast_keyspace::locked::{Execution, Locked, Lookups, Needs};
 use slotcast_keyspace::memory::record::Record;
 use slotcast_keyspace::rdb::payload;
 use slotcast_keyspace::reclaim::uses::Past;
@@ -30,8 +30,8 @@ use crate::unit::{Resolved, seed_of};
 
 /// Bytes of memory that the fetched values take at most, and of the requests that store the results.
 pub const MAX_BYTES: usize = 32 << 20;
-/// Shards whose times differ by no more have one clock, and a key keeps its deadline between them. Otherwise it keeps its time to live.
-const SAME_CLOCK: Millis = 100;
+/// Shards whose clocks may differ by no more milliseconds have one clock, and a key keeps its deadline between them. Otherwise it keeps its time to live.
+const SAME_CLOCK: i64 = 100;
 /// Scratch keyspaces that a node keeps. Each takes a megabyte, and longer to make than a transaction takes.
 const KEPT: usize = 2;
 /// One is dropped after so many keys, because its slots' tables do not shrink.
@@ -77,6 +77,8 @@ pub struct Fetched<'a> {
     pub keys: &'a [Box<[u8]>],
     /// The reply.
     pub values: &'a [u8],
+    /// When it was asked and when it answered, by the coordinator's clock.
+    pub between: Range<Millis>,
 }
 
 /// What is left to do in one shard.
@@ -97,6 +99,8 @@ pub struct Computed {
     pub ends: Vec<usize>,
     /// In the order of the shards that were fetched from.
     pub results: Vec<Results>,
+    /// Of the requests that only read.
+    pub lookups: Lookups,
 }
 
 /// A node's scratch keyspaces, each with the number of keys that it has had.
@@ -113,8 +117,6 @@ impl Scratch {
     ) -> Result<Computed, Failure> {
         let kept = self.0.lock().pop();
         let (keyspace, used) = kept.unwrap_or_default();
-        // No version of another keyspace, or of an earlier use, may pass for one of these keys'.
-        keyspace.lineage.store(seed, Ordering::Release);
         let keys = || fetched.iter().flat_map(|shard| shard.keys);
         let slots = BTreeSet::from_iter(keys().map(|key| slot_of(key)));
         let mut locked =
@@ -141,12 +143,8 @@ fn compute(
     requests: &[Resolved<'_>],
     proto: Proto,
 ) -> Result<Computed, Failure> {
-    // A shard from which no key was wanted has answered nothing.
-    let times = Vec::from_iter(fetched.iter().map(|shard| read_short(&mut &*shard.values).ok()));
-    let now = times.iter().flatten().last().copied().ok_or(Failure::Unreadable)?;
+    let (now, leads) = clocks_of(fetched).ok_or(Failure::Unreadable)?;
     locked.set_now(now);
-    let lead = |time: Millis| if time.abs_diff(now) > SAME_CLOCK { time.wrapping_sub(now) as i64 } else { 0 };
-    let leads = Vec::from_iter(times.iter().map(|time| time.map_or(0, lead)));
     let mut room = MAX_BYTES;
     for (shard, lead) in fetched.iter().zip(&leads).filter(|(shard, _)| !shard.keys.is_empty()) {
         load(locked, shard, -lead, &mut room)?;
@@ -160,7 +158,12 @@ fn compute(
     for (nth, (command, args)) in requests.iter().enumerate() {
         locked.reseed(seed_of(seed, nth));
         let mark = reply.mark();
+        let before = locked.lookups();
         execute(command, locked, *args, &mut reply);
+        if !command.is_write() {
+            computed.lookups.hits += locked.lookups().hits - before.hits;
+            computed.lookups.misses += locked.lookups().misses - before.misses;
+        }
         share_limit(&mut reply, (0, mark), command.is_write());
         computed.ends.push(reply.mark());
     }
@@ -185,6 +188,31 @@ fn compute(
         computed.results[home].requests.push(request);
     }
     Ok(computed)
+}
+
+/// The time of the shard that has answered last, and by how much each shard's clock leads that one's.
+fn clocks_of(fetched: &[Fetched<'_>]) -> Option<(Millis, Vec<i64>)> {
+    // A shard from which no key was wanted has answered nothing.
+    let time_of = |shard: &Fetched<'_>| read_short(&mut &*shard.values).ok();
+    let (now, last) = fetched
+        .iter()
+        .filter_map(|shard| Some((time_of(shard)?, shard)))
+        .max_by_key(|(_, shard)| shard.between.end)?;
+    let lead = |shard: &Fetched<'_>| {
+        let Some(time) = time_of(shard) else { return 0 };
+        // Each time was taken at some moment between the question and the answer.
+        let lead_if = |own: Millis, lasts: Millis| {
+            (time.wrapping_sub(own) as i64).wrapping_sub(now.wrapping_sub(lasts) as i64)
+        };
+        let least = lead_if(shard.between.end, last.between.start);
+        let most = lead_if(shard.between.start, last.between.end);
+        if least > SAME_CLOCK || most < -SAME_CLOCK {
+            lead_if(shard.between.end, last.between.end)
+        } else {
+            0
+        }
+    };
+    Some((now, fetched.iter().map(lead).collect()))
 }
 
 /// Puts one shard's values into the scratch keyspace, with their times moved `by` so many milliseconds.
@@ -215,4 +243,62 @@ fn stored(key: &[u8], record: Option<Record>, lead: i64) -> OwnedArgs {
     let deadline = record.expires_at().unwrap_or(0).to_string();
     let dumped = payload::dump(record.value());
     OwnedArgs::from_iter([b"RESTORE", key, deadline.as_bytes(), &dumped, b"REPLACE", b"ABSTTL"])
+}
+
+#[cfg(test)]
+mod tests {
+    use slotcast_base::version::NEWEST;
+    use slotcast_command::table::row_of;
+    use slotcast_keyspace::effect::Nobody;
+
+    use super::*;
+
+    fn run(keyspace: &Keyspace, now: Millis, request: &OwnedArgs) -> String {
+        let mut locked = Locked::new(keyspace, &Needs::Everything, now, 0, &Nobody);
+        let mut bytes = Vec::new();
+        let args = request.as_args();
+        execute(row_of(args).unwrap(), &mut locked, args, &mut Reply::new(&mut bytes, Proto::Resp2));
+        String::from_utf8(bytes).unwrap()
+    }
+
+    fn request(line: &str) -> OwnedArgs {
+        line.split(' ').collect()
+    }
+
+    /// Renames a hash from a shard whose time is 1,000,000 to one that has `waited` and is at `now`; what it and its field have left there.
+    fn lifetimes_after_rename(scratch: &Scratch, now: Millis, waited: Millis) -> [String; 2] {
+        let shards = [(Keyspace::new(), 1_000_000, "a"), (Keyspace::new(), now, "b")];
+        for line in ["hset a f v", "pexpire a 9000", "hpexpire a 5000 fields 1 f"] {
+            run(&shards[0].0, shards[0].1, &request(line));
+        }
+        let answers = shards.each_ref().map(|(keyspace, now, key)| {
+            let mut values = Vec::new();
+            put_values(
+                &Locked::new(keyspace, &Needs::Everything, *now, 0, &Nobody),
+                &[key.as_bytes()],
+                &mut values,
+            );
+            ([Box::from(key.as_bytes())], values)
+        });
+        let mut fetched = answers.each_ref().map(|(keys, values)| Fetched { keys, values, between: 7..7 });
+        fetched[1].between.end += waited;
+        let rename = request("rename a b");
+        let requests = [(row_of(rename.as_args()).unwrap(), rename.as_args())];
+        let computed = scratch.compute(&fetched, &requests, (Proto::Resp2, NEWEST, 1)).unwrap();
+        for ((keyspace, now, _), results) in shards.iter().zip(&computed.results) {
+            run(keyspace, *now, &results.requests[0]);
+        }
+        assert_eq!((&computed.bytes[..], shards[0].0.usage().keys), (&b"+OK\r\n"[..], 0));
+        ["pttl b", "hpttl b fields 1 f"].map(|line| run(&shards[1].0, now, &request(line)))
+    }
+
+    #[test]
+    fn a_key_keeps_its_deadline_where_clocks_agree_and_else_its_time_to_live() {
+        let scratch = Scratch::default();
+        assert_eq!(lifetimes_after_rename(&scratch, 1_000_003, 0), [":8997\r\n", "*1\r\n:4997\r\n"]);
+        assert_eq!(lifetimes_after_rename(&scratch, 1_000_800, 900), [":8200\r\n", "*1\r\n:4200\r\n"]);
+        for now in [5_000, 9_000_000] {
+            assert_eq!(lifetimes_after_rename(&scratch, now, 0), [":9000\r\n", "*1\r\n:5000\r\n"]);
+        }
+    }
 }

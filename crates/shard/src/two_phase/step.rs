@@ -4,13 +4,14 @@
 //! step = 0 | id | decider | waits u8 | key* | part     hold
 //!      | 1 | id                                        extend
 //!      | 2 | id | shard* | part                        commit
-//!      | 3 | id                                        finish
+//!      | 3 | id | may be late u8                       finish
 //!      | 4 | id                                        release
 //!      | 5 | id                                        abort
 //!      | 6                                             list
 //!      | 7 | id*                                       forget
+//!      | 8 | id                                        recover
 //! id   = life u64 | number
-//! part = slot* | (key | version)* | request* | request* | (class u8 | name | key)* | key*
+//! part = is RESP3 u8 | may grow u8 | slot* | (key | version)* | request* | request* | (class u8 | name | key)* | key*
 //! ```
 //! Lists and bytes have their length in front. Numbers without a width take as few bytes as they need.
 
@@ -57,6 +58,10 @@ pub struct Notification<'a> {
 /// What a transaction does in one shard. No request of it has keys of several slots.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Part<'a> {
+    /// Whether its replies are written in RESP3.
+    pub is_resp3: bool,
+    /// Whether `results` are of commands that are refused when memory is full.
+    pub may_grow: bool,
     /// Those of all its keys, ascending.
     pub slots: Vec<u16>,
     /// Keys, and the state they must have.
@@ -79,6 +84,7 @@ impl<'a> Part<'a> {
 
     /// Appends it.
     pub fn put(&self, out: &mut Vec<u8>) {
+        out.extend([self.is_resp3, self.may_grow].map(u8::from));
         put_list(out, &self.slots, |out, slot| put_short(out, (*slot).into()));
         put_list(out, &self.watched, |out, (key, version)| {
             put_short_bytes(out, key);
@@ -101,6 +107,8 @@ impl<'a> Part<'a> {
             Ok(Notification { class, name: read_short_bytes(from)?, key: read_short_bytes(from)? })
         };
         Ok(Part {
+            is_resp3: read_flag(from)?,
+            may_grow: read_flag(from)?,
             slots: read_list(from, read_number)?,
             watched: read_list(from, |from| Ok((read_short_bytes(from)?, read_version(from)?)))?,
             requests: read_list(from, read_short_bytes)?,
@@ -139,7 +147,14 @@ pub enum TwoPhaseStep<'a> {
         part: Part<'a>,
     },
     /// Executes the part of a hold and ends it, if it is there. It is never refused.
-    Finish(TransactionId),
+    Finish {
+        /// Whose hold it is.
+        id: TransactionId,
+        /// Whether it takes the replies that were kept at a recovery. A client that tracks its reads would have missed changes since.
+        may_be_late: bool,
+    },
+    /// The same for a coordinator that is silent. The replies are kept for a while, in case it is only slow.
+    Recover(TransactionId),
     /// Ends a hold without executing its part.
     Release(TransactionId),
     /// In the decider: bars the commit, unless that is recorded. Its reply is one byte, 1 if it is.
@@ -151,6 +166,15 @@ pub enum TwoPhaseStep<'a> {
 }
 
 impl<'a> TwoPhaseStep<'a> {
+    /// The transaction whose hold it ends, if there is one.
+    pub fn ended(&self) -> Option<TransactionId> {
+        use TwoPhaseStep::{Commit, Finish, Recover, Release};
+        match self {
+            Commit { id, .. } | Finish { id, .. } | Recover(id) | Release(id) => Some(*id),
+            _ => None,
+        }
+    }
+
     /// The part that it brings.
     pub fn into_part(self) -> Option<Part<'a>> {
         match self {
@@ -179,7 +203,11 @@ impl<'a> TwoPhaseStep<'a> {
                 put_list(out, participants, put_group);
                 part.put(out);
             }
-            TwoPhaseStep::Finish(id) => begin(3, id),
+            TwoPhaseStep::Finish { id, may_be_late } => {
+                begin(3, id);
+                out.push((*may_be_late).into());
+            }
+            TwoPhaseStep::Recover(id) => begin(8, id),
             TwoPhaseStep::Release(id) => begin(4, id),
             TwoPhaseStep::Abort(id) => begin(5, id),
             TwoPhaseStep::List => out.push(6),
@@ -207,11 +235,12 @@ impl<'a> TwoPhaseStep<'a> {
                 participants: read_list(from, read_group)?,
                 part: Part::read(from)?,
             },
-            [3] => TwoPhaseStep::Finish(TransactionId::read(from)?),
+            [3] => TwoPhaseStep::Finish { id: TransactionId::read(from)?, may_be_late: read_flag(from)? },
             [4] => TwoPhaseStep::Release(TransactionId::read(from)?),
             [5] => TwoPhaseStep::Abort(TransactionId::read(from)?),
             [6] => TwoPhaseStep::List,
             [7] => TwoPhaseStep::Forget(read_list(from, TransactionId::read)?),
+            [8] => TwoPhaseStep::Recover(TransactionId::read(from)?),
             _ => return Err(Malformed),
         })
     }
@@ -242,6 +271,8 @@ mod tests {
     fn every_step_is_read_as_it_was_written_and_none_that_is_cut_short() {
         let id = TransactionId { life: u64::MAX - 1, number: 300 };
         let part = Part {
+            is_resp3: true,
+            may_grow: false,
             slots: vec![0, 16383],
             watched: vec![(b"w", KeyVersion::Absent(7))],
             requests: vec![b"request"],
@@ -259,7 +290,8 @@ mod tests {
             },
             TwoPhaseStep::Extend(id),
             TwoPhaseStep::Commit { id, participants: vec![GroupId(1), GroupId(2)], part },
-            TwoPhaseStep::Finish(id),
+            TwoPhaseStep::Finish { id, may_be_late: true },
+            TwoPhaseStep::Recover(id),
             TwoPhaseStep::Release(id),
             TwoPhaseStep::Abort(id),
             TwoPhaseStep::List,

@@ -19,9 +19,11 @@ use slotcast_command::needs::needs;
 use slotcast_command::spec::Run;
 use slotcast_keyspace::locked::Needs;
 use slotcast_keyspace::reserved::Reserved;
+use slotcast_tracking::slots::Slots;
 use slotcast_wire::request::Request;
 use tokio::time::Instant;
 
+use crate::asker::PieceReply;
 use crate::forwarding::tag::Tag;
 use crate::log::parts::PART_BYTES;
 use crate::log::piece::{Piece, PieceStep};
@@ -32,11 +34,13 @@ use crate::migration::departure::sweeps;
 use crate::migration::transfer::{TransferStep, read_step};
 use crate::two_phase::holds::Holds;
 use crate::two_phase::slot_bits::SlotBits;
-use crate::two_phase::step::TwoPhaseStep;
+use crate::two_phase::step::{TransactionId, TwoPhaseStep};
 
 /// A piece waits for so long, which outlasts the holds of a dead coordinator. Then it goes on to be refused, while its sender still
 /// waits for the log's answer.
-pub const PATIENCE: Duration = Duration::from_millis(2_500);
+const PATIENCE: Duration = Duration::from_millis(2_500);
+/// A hold whose coordinator has not extended it for so long is refused. Those of a dead one would else each take their turn.
+const SILENCE: Duration = Duration::from_millis(600);
 
 /// The slots of the holds and the long writes that have passed, and are not applied yet.
 #[derive(Default)]
@@ -70,8 +74,12 @@ struct Demand {
     slots: Vec<u16>,
     /// No slot may be held: it removes all keys, or moves all deadlines.
     needs_all: bool,
+    /// The transaction of which it is a step. It passes that transaction's hold.
+    id: Option<TransactionId>,
     /// Set for a hold: whether it may wait.
     holds: Option<bool>,
+    /// It is an extension.
+    extends: bool,
 }
 
 struct Waiter {
@@ -79,6 +87,8 @@ struct Waiter {
     units: Vec<u8>,
     demand: Demand,
     since: Instant,
+    /// When its sender has last shown that it lives.
+    heard: Instant,
 }
 
 impl Waiter {
@@ -86,32 +96,49 @@ impl Waiter {
     fn claims(&self) -> bool {
         self.demand.holds.is_some() || self.units.len() > PART_BYTES
     }
-}
 
-/// The slots that the pieces ahead in the queue wait for.
-#[derive(Default)]
-struct Awaited {
-    slots: Option<SlotBits>,
-    is_all: bool,
-}
-
-impl Awaited {
-    fn add(&mut self, demand: &Demand) {
-        self.slots.get_or_insert_default().insert(&demand.slots);
-        self.is_all |= demand.needs_all;
+    /// Whether a script has reserved one of its slots since it was admitted. That script relies on no write coming.
+    fn meets_script(&self, reserved: &Reserved) -> bool {
+        reserved.is_any()
+            && (self.demand.needs_all || self.demand.slots.iter().any(|slot| reserved.has(*slot)))
     }
 
-    fn meets(&self, demand: &Demand) -> bool {
-        self.is_all
-            || self.slots.as_ref().is_some_and(|awaited| demand.slots.iter().any(|slot| awaited.has(*slot)))
+    /// Has it end without any effect. Only the log can refuse a forwarded piece, so that is cut down to its tag.
+    fn refuse(self, pass: impl FnOnce(Piece, Vec<u8>)) {
+        let mut piece = self.piece;
+        let Some(&PieceStep::Tagged(tag)) = piece.steps.first() else {
+            return piece.reply.send(PieceReply::NotLeader);
+        };
+        let bare = Tag { units: 0, ..tag };
+        piece.steps = vec![PieceStep::Tagged(bare)];
+        let mut units = Vec::new();
+        put_tag(&bare, &mut units);
+        pass(piece, units);
     }
 }
 
 #[derive(Default)]
 struct Queue {
     waiters: VecDeque<Waiter>,
-    /// By all of them.
-    awaited: Awaited,
+    /// The slots that they wait for; `None`: there is no waiter.
+    awaited: Option<Slots>,
+}
+
+impl Queue {
+    fn push(&mut self, waiter: Waiter) {
+        let awaited = self.awaited.get_or_insert_default();
+        if waiter.demand.needs_all {
+            *awaited = Slots::all();
+        }
+        for slot in &waiter.demand.slots {
+            awaited.insert(*slot);
+        }
+        self.waiters.push_back(waiter);
+    }
+
+    fn awaits(&self, slots: &[u16]) -> bool {
+        self.awaited.as_ref().is_some_and(|awaited| slots.iter().any(|slot| awaited.contains(*slot)))
+    }
 }
 
 /// See the module's documentation.
@@ -143,7 +170,7 @@ impl Turnstile {
 
     /// Whether a piece that begins no hold meets one.
     pub fn would_wait(&self, holds: &Holds, piece: &Piece, units: &[u8]) -> bool {
-        !self.is_free(holds, &Demand::of(holds, piece, units), &Awaited::default())
+        !self.is_free(holds, &Demand::of(piece, units), &Queue::default())
     }
 
     /// Lets a piece `pass`, now or later.
@@ -154,26 +181,30 @@ impl Turnstile {
         now: Instant,
         pass: impl FnOnce(Piece, Vec<u8>),
     ) {
-        let demand = Demand::of(holds, &piece, &units);
-        let waiter = Waiter { piece, units, demand, since: now };
+        let demand = Demand::of(&piece, &units);
+        let waiter = Waiter { piece, units, demand, since: now, heard: now };
         let mut queue = self.queue.lock();
+        if waiter.demand.extends {
+            for extended in queue.waiters.iter_mut().filter(|other| other.demand.id == waiter.demand.id) {
+                extended.heard = now;
+            }
+        }
         if let Some(id) = id_of(&waiter.piece)
             && waiter.demand.is_any()
             && let Some(earlier) = queue.waiters.iter_mut().find(|earlier| id_of(&earlier.piece) == Some(id))
         {
             *earlier = Waiter { since: earlier.since, ..waiter };
-        } else if self.is_free(holds, &waiter.demand, &queue.awaited) {
-            self.admit(waiter, pass);
+        } else if self.is_free(holds, &waiter.demand, &queue) {
+            self.admit(holds, waiter, pass);
         } else if waiter.demand.holds == Some(false) {
-            turn_away(waiter, pass);
+            waiter.refuse(pass);
         } else {
-            queue.awaited.add(&waiter.demand);
-            queue.waiters.push_back(waiter);
+            queue.push(waiter);
             self.waiting.store(queue.waiters.len(), SeqCst);
         }
     }
 
-    /// Lets those `pass` whose turn has come, or whose patience has ended. Without `now` all pass: the leadership is lost.
+    /// Lets those `pass` whose turn has come, or whose patience has ended. Without `now` none stays: the leadership is lost.
     pub fn advance(
         &self,
         (holds, reserved): (&Holds, &Reserved),
@@ -181,45 +212,48 @@ impl Turnstile {
         mut pass: impl FnMut(Piece, Vec<u8>),
     ) {
         let mut queue = self.queue.lock();
-        // A script that has reserved a slot meanwhile relies on no write coming.
-        let is_reserved =
-            |demand: &Demand| reserved.is_any() && demand.slots.iter().any(|slot| reserved.has(*slot));
-        let may_pass = |waiter: &Waiter, ahead: &Awaited| {
-            !is_reserved(&waiter.demand) && self.is_free(holds, &waiter.demand, ahead)
+        let may_pass = |waiter: &Waiter, ahead: &Queue| {
+            self.is_free(holds, &waiter.demand, ahead)
+                && (!waiter.meets_script(reserved) || waiter.demand.is_of_holder(holds))
         };
         let mut waiters = VecDeque::new();
         for waiter in std::mem::take(&mut *queue).waiters {
-            match !waiter.claims() && may_pass(&waiter, &queue.awaited) {
-                true => self.admit(waiter, &mut pass),
+            match !waiter.claims() && may_pass(&waiter, &queue) {
+                true => self.admit(holds, waiter, &mut pass),
                 false => waiters.push_back(waiter),
             }
         }
         for waiter in waiters {
-            if may_pass(&waiter, &queue.awaited) {
-                self.admit(waiter, &mut pass);
-            } else if now.is_none_or(|now| now >= waiter.since + PATIENCE) {
-                turn_away(waiter, &mut pass);
+            let is_hold = waiter.demand.holds.is_some();
+            if is_hold && now.is_some_and(|now| now >= waiter.heard + SILENCE) {
+                waiter.refuse(&mut pass);
+            } else if may_pass(&waiter, &queue) {
+                self.admit(holds, waiter, &mut pass);
+            } else if now.is_some_and(|now| now < waiter.since + PATIENCE) {
+                queue.push(waiter);
+            } else if is_hold || waiter.meets_script(reserved) {
+                waiter.refuse(&mut pass);
             } else {
-                queue.awaited.add(&waiter.demand);
-                queue.waiters.push_back(waiter);
+                // Its requests for other slots execute.
+                pass(waiter.piece, waiter.units);
             }
         }
         self.waiting.store(queue.waiters.len(), SeqCst);
     }
 
-    fn is_free(&self, holds: &Holds, demand: &Demand, ahead: &Awaited) -> bool {
+    fn is_free(&self, holds: &Holds, demand: &Demand, ahead: &Queue) -> bool {
         // Claims first: apply begins a hold before it drops the claim.
         let is_taken = |slot: &u16| self.claims.slots.has(*slot) || holds.has(*slot);
         let is_blocked = match demand.needs_all {
             true => self.claims.count.load(SeqCst) > 0 || holds.is_any(),
             false => demand.slots.iter().any(is_taken),
         };
-        let would_overtake = demand.holds.is_some() && ahead.meets(demand);
-        !is_blocked && !would_overtake
+        let would_overtake = demand.holds.is_some() && ahead.awaits(&demand.slots);
+        !is_blocked && !would_overtake || demand.is_of_holder(holds)
     }
 
-    fn admit(&self, waiter: Waiter, pass: impl FnOnce(Piece, Vec<u8>)) {
-        let claims = waiter.claims();
+    fn admit(&self, holds: &Holds, waiter: Waiter, pass: impl FnOnce(Piece, Vec<u8>)) {
+        let claims = waiter.claims() && !waiter.demand.is_of_holder(holds);
         let Waiter { mut piece, units, demand, .. } = waiter;
         if claims {
             self.claims.count.fetch_add(1, SeqCst);
@@ -230,18 +264,6 @@ impl Turnstile {
     }
 }
 
-/// Only the log can refuse a forwarded piece. A hold is cut down to its tag, or it might take slots that others have waited for.
-fn turn_away(waiter: Waiter, pass: impl FnOnce(Piece, Vec<u8>)) {
-    let Waiter { mut piece, mut units, demand, .. } = waiter;
-    if let (Some(_), Some(&PieceStep::Tagged(tag))) = (demand.holds, piece.steps.first()) {
-        let bare = Tag { units: 0, ..tag };
-        piece.steps = vec![PieceStep::Tagged(bare)];
-        units = Vec::new();
-        put_tag(&bare, &mut units);
-    }
-    pass(piece, units);
-}
-
 fn id_of(piece: &Piece) -> Option<(u64, u64)> {
     match piece.steps.first() {
         Some(PieceStep::Tagged(tag)) => Some(tag.id()),
@@ -250,7 +272,7 @@ fn id_of(piece: &Piece) -> Option<(u64, u64)> {
 }
 
 impl Demand {
-    fn of(holds: &Holds, piece: &Piece, units: &[u8]) -> Demand {
+    fn of(piece: &Piece, units: &[u8]) -> Demand {
         let mut demand = Demand::default();
         // A script that has run aside has reserved its slots, and its condition tells whether they are held.
         if piece.condition().is_some() {
@@ -260,16 +282,21 @@ impl Demand {
         let mut units = Units::of(units);
         let mut parsed = Request::default();
         while let Some((_, (_, selection), Ok(unit))) = units.next_whole() {
-            demand.add_unit(holds, unit, selection, &mut parsed);
+            demand.add_unit(unit, selection, &mut parsed);
         }
         demand
+    }
+
+    /// Whether its transaction has the slots already: it is a later step, or a repeat.
+    fn is_of_holder(&self, holds: &Holds) -> bool {
+        self.id.is_some_and(|id| holds.is_holder(id))
     }
 
     fn is_any(&self) -> bool {
         self.needs_all || !self.slots.is_empty()
     }
 
-    fn add_unit(&mut self, holds: &Holds, unit: Unit<'_>, selection: Selection, parsed: &mut Request) {
+    fn add_unit(&mut self, unit: Unit<'_>, selection: Selection, parsed: &mut Request) {
         match unit {
             Unit::Request(request) => self.add_request(selection.database, request, parsed),
             Unit::Transaction { requests, .. } => {
@@ -280,11 +307,16 @@ impl Demand {
                 }
             }
             Unit::TwoPhase(body) => match TwoPhaseStep::read(body) {
-                Ok(TwoPhaseStep::Hold { id, waits, part, .. }) if !holds.is_holder(id) => {
-                    self.slots = part.slots;
-                    self.holds = Some(waits);
+                Ok(TwoPhaseStep::Hold { id, waits, part, .. }) => {
+                    *self =
+                        Demand { slots: part.slots, id: Some(id), holds: Some(waits), ..Demand::default() };
                 }
-                Ok(TwoPhaseStep::Commit { id, part, .. }) if !holds.is_holder(id) => self.slots = part.slots,
+                Ok(TwoPhaseStep::Commit { id, part, .. }) => {
+                    *self = Demand { slots: part.slots, id: Some(id), ..Demand::default() }
+                }
+                Ok(TwoPhaseStep::Extend(id)) => {
+                    *self = Demand { id: Some(id), extends: true, ..Demand::default() }
+                }
                 _ => {}
             },
             Unit::Transfer(step) => {
@@ -305,5 +337,126 @@ impl Demand {
             Ok(Needs::Slots(slots) | Needs::AtLeast(slots)) => self.slots.extend(slots),
             _ => self.needs_all |= sweeps(&[(command, args)]) && !matches!(command.run, Run::Import),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use slotcast_base::id::GroupId;
+    use slotcast_wire::args::OwnedArgs;
+    use slotcast_wire::slot::slot_of;
+
+    use super::*;
+    use crate::log::mailbox::ReturnAddress;
+    use crate::log::proposal::{put_request, two_phase_unit};
+    use crate::two_phase::holds::Hold;
+    use crate::two_phase::step::Part;
+
+    /// A leader whose pieces are numbered by their tags. Those that have passed stay under way.
+    #[derive(Default)]
+    struct Leader {
+        turnstile: Turnstile,
+        holds: Holds,
+        passed: Vec<Piece>,
+    }
+
+    fn id(number: u64) -> TransactionId {
+        TransactionId { life: 1, number }
+    }
+
+    fn slots(keys: &str) -> Vec<u16> {
+        keys.split(' ').map(|key| slot_of(key.as_bytes())).collect()
+    }
+
+    impl Leader {
+        fn enter(&mut self, number: u64, unit: &[u8]) {
+            let tag =
+                Tag { life: 1, number, floor: 0, units: 1, kept: None, is_stamped: false, is_tracked: false };
+            let mut units = Vec::new();
+            put_tag(&tag, &mut units);
+            units.extend_from_slice(unit);
+            let piece = Piece::of(ReturnAddress::here().0, vec![PieceStep::Tagged(tag), PieceStep::Logged]);
+            assert!(self.turnstile.concerns(&self.holds, &units));
+            self.turnstile
+                .enter(&self.holds, (piece, units), Instant::now(), |piece, _| self.passed.push(piece));
+        }
+
+        fn hold(&mut self, number: u64, keys: &str, waits: bool) {
+            let part = Part { slots: slots(keys), ..Part::default() };
+            let step =
+                TwoPhaseStep::Hold { id: id(number), decider: GroupId(2), waits, wanted: Vec::new(), part };
+            self.enter(number, &two_phase_unit(&step));
+        }
+
+        fn write(&mut self, number: u64, key: &str) {
+            let mut unit = Vec::new();
+            put_request(OwnedArgs::from_iter(["incr", key]).encoded(), &mut unit);
+            self.enter(number, &unit);
+        }
+
+        /// Applies what has passed, and tells its numbers; a minus marks a piece that was cut down to its tag.
+        fn apply(&mut self) -> Vec<i64> {
+            let each = |piece: Piece| {
+                let (_, number) = id_of(&piece).unwrap();
+                if let Some(claim) = &piece.claim {
+                    let (slots, part) = (claim.slots.clone(), Default::default());
+                    let hold =
+                        Hold { decider: GroupId(2), since: 0, extended: 0, has_lapsed: false, slots, part };
+                    self.holds.begin(id(number), hold);
+                }
+                if piece.steps.len() > 1 { number as i64 } else { -(number as i64) }
+            };
+            std::mem::take(&mut self.passed).into_iter().map(each).collect()
+        }
+
+        fn advance(&mut self, after: Duration) -> Vec<i64> {
+            let now = Some(Instant::now() + after);
+            self.turnstile
+                .advance((&self.holds, &Reserved::default()), now, |piece, _| self.passed.push(piece));
+            self.apply()
+        }
+
+        fn end(&mut self, number: u64) -> Vec<i64> {
+            self.holds.end(id(number));
+            self.advance(Duration::ZERO)
+        }
+    }
+
+    #[test]
+    fn a_large_hold_is_not_overtaken_by_small_ones_and_keeps_no_write_waiting_twice() {
+        let mut leader = Leader::default();
+        leader.hold(1, "a", true);
+        leader.hold(2, "a b c", true);
+        leader.hold(3, "b", true);
+        leader.hold(4, "c", false);
+        leader.write(5, "b");
+        leader.write(6, "a");
+        leader.hold(7, "d", false);
+        assert_eq!(leader.apply(), [1, -4, 5, 7]);
+        leader.hold(2, "a b c", true);
+        assert_eq!(leader.end(1), [6, 2], "a repeat keeps its place, and passes once");
+        leader.write(8, "b");
+        assert_eq!(leader.end(2), [8, 3]);
+        assert!(!leader.turnstile.has_waiters());
+    }
+
+    #[test]
+    fn those_who_have_waited_too_long_go_on_to_be_refused() {
+        let mut leader = Leader::default();
+        leader.hold(1, "a", true);
+        leader.write(2, "a");
+        leader.hold(3, "a", true);
+        assert_eq!(leader.advance(SILENCE / 2), [1]);
+        assert_eq!(leader.advance(SILENCE), [-3], "its coordinator may have died");
+        assert_eq!(leader.advance(PATIENCE), [2]);
+    }
+
+    #[test]
+    fn the_repeat_of_a_hold_that_is_under_way_does_not_wait_for_that_hold_to_end() {
+        let mut leader = Leader::default();
+        leader.hold(1, "a", true);
+        leader.hold(1, "a", true);
+        assert_eq!(leader.apply(), [1]);
+        assert_eq!(leader.advance(Duration::ZERO), [1]);
     }
 }

@@ -173,6 +173,25 @@ impl Admission {
         self.allocations.admit(turn, shard, requests, Some(databases))
     }
 
+    /// Admits the requests that store what commands over several slots have computed. They need memory only if those commands
+    /// `may_grow`: a RENAME or a pop works in a full Redis too.
+    pub fn admit_results(
+        &mut self,
+        turn: &Turn<'_>,
+        session: &mut Session,
+        shard: &Shard,
+        results: &[Resolved<'_>],
+        may_grow: bool,
+    ) -> Result<(), Refusal> {
+        if !results.iter().any(|(command, _)| command.flags.has(Flags::DENYOOM)) {
+            return Ok(());
+        }
+        if may_grow && self.limit.is_on() {
+            self.intake.take_room(turn, &self.limit, shard, results, 0)?;
+        }
+        admit_to_disk(turn, session, &self.intake, shard, results)
+    }
+
     /// Whether a request may take memory that isn't there.
     #[inline]
     fn may_grow(

@@ -37,7 +37,10 @@ pub fn watch_keys<'a>(
         if let Err(taken) = locks.probe_slot(shard, slot) {
             return taken.into();
         }
-        if let Err(hold) = Obstacle::hold_of(shard, &Needs::Slot(slot)) {
+        // An earlier attempt has watched the keys in front. Many would never be free all at once.
+        if let Err(hold) = Obstacle::hold_of(shard, &Needs::Slot(slot))
+            && !client.session.transaction.is_watching(client.session.database, key)
+        {
             return Step::Retry(hold);
         }
         let locked = shard.lock(&Needs::Slot(slot), turn.time_of(shard));

@@ -18,12 +18,12 @@ use crate::server::dispatch::gather::{Gather, MAX_BYTES};
 use crate::server::dispatch::queued::entries;
 use crate::server::dispatch::spanning::{Joiner, Joint, plan_spanning};
 use crate::server::dispatch::step::Task;
-use crate::server::two_phase::plan::is_split;
+use crate::server::two_phase::gathering::is_split;
 
 /// Reads among them. Their replies are all held at once.
 const MAX_READS: usize = 256;
 
-/// The slots that some requests use, and those of them that are [gathered](crate::server::two_phase::plan).
+/// The slots that some requests use, and those of them that are [gathered](crate::server::two_phase::gathering).
 #[derive(Default)]
 struct Footprint {
     used: BTreeSet<u16>,

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use slotcast_command::error::CommandError;
 use slotcast_command::script::run::{Memory, Progress, Setting};
-use slotcast_keyspace::locked::Needs;
 use slotcast_keyspace::reservation::Reservation;
 use slotcast_session::Session;
 use slotcast_shard::Shard;
@@ -23,6 +22,7 @@ use crate::server::dispatch::execution::{AT_MOST, Executor};
 use crate::server::dispatch::routing::leases::Leases;
 use crate::server::dispatch::scripts::busy::overdue_since;
 use crate::server::dispatch::scripts::{ScriptJobs, Scripted, holding};
+use crate::server::dispatch::spanning::wait_for_holds;
 use crate::server::dispatch::step::{Obstacle, Step, Task};
 use crate::server::dispatch::turn::Turn;
 use crate::server::script::caller::{Client, Postponed};
@@ -77,7 +77,7 @@ impl InPlace<'_> {
         if turn.view.is_some() && scripted.requests.iter().any(shows_overdue_key) {
             return Err(Unfinished::Step(Step::Retry(Obstacle::Rejection)));
         }
-        if let Err(hold) = Obstacle::hold_of(shard, &scripted.slot.map_or(Needs::Nothing, Needs::Slot)) {
+        if let Err(hold) = wait_for_holds(shard, scripted) {
             return Err(Unfinished::Step(Step::Retry(hold)));
         }
         let time = match turn.view {

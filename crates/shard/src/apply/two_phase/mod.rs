@@ -1,5 +1,7 @@
 //! Applying the [steps](crate::two_phase::step) of transactions across shards.
 
+use std::collections::BTreeSet;
+
 use slotcast_command::execute::execute;
 use slotcast_command::import::IMPORTING;
 use slotcast_keyspace::event::{Event, Occurrence};
@@ -10,9 +12,12 @@ use slotcast_wire::slot::slot_of;
 
 use crate::apply::entry::Entry;
 use crate::apply::machine::ShardMachine;
-use crate::asker::Occasion;
+use crate::asker::{Asker, Occasion, RELAYED};
 use crate::forwarding::fields::put_list;
+use crate::forwarding::kept::MAX_SPARE;
+use crate::forwarding::outcome::Told;
 use crate::forwarding::tag::Tag;
+use crate::log::proposal::{self, Unit};
 use crate::log::request::parse_logged;
 use crate::two_phase::holds::Hold;
 use crate::two_phase::scratch::put_values;
@@ -37,6 +42,7 @@ impl ShardMachine {
             entry.stop_at(UNKNOWN.into());
             return None;
         };
+        entry.refused = None;
         let holds = &self.shard.holds;
         let mut told = Vec::new();
         match step {
@@ -71,7 +77,11 @@ impl ShardMachine {
                 holds.record(id, participants);
                 return self.execute_part(entry, (id, &part), occasion, reply);
             }
-            TwoPhaseStep::Finish(id) => return self.finish(entry, id, occasion, reply),
+            TwoPhaseStep::Finish { id, may_be_late } => {
+                let ends = self.finish(entry, id, occasion, reply);
+                return ends.or_else(|| may_be_late.then(|| self.kept_replies(id, reply))?);
+            }
+            TwoPhaseStep::Recover(id) => self.recover(entry, id, occasion),
             TwoPhaseStep::Extend(id) => holds.extend(id, entry.index),
             TwoPhaseStep::Release(id) => holds.end(id),
             TwoPhaseStep::Abort(id) => told.push(self.abort(id, entry.index).into()),
@@ -168,6 +178,48 @@ impl ShardMachine {
         self.execute_part(entry, (id, &part), occasion, reply)
     }
 
+    /// Finishes a hold, and keeps its replies as those of a relayed write are kept.
+    fn recover(&self, entry: &mut Entry<'_>, id: TransactionId, occasion: Occasion) {
+        let shape = self.shard.holds.inspect(|ledger| {
+            let part = Part::read(&mut &ledger.holds.get(&id)?.part[..]).ok()?;
+            Some((part.is_resp3, part.requests.len()))
+        });
+        let Some((is_resp3, count)) = shape else { return };
+        let mut bytes = Vec::new();
+        let reply = &mut Reply::new(&mut bytes, if is_resp3 { Proto::Resp3 } else { Proto::Resp2 });
+        let occasion = Occasion { asker: Asker { author: Some(RELAYED), ..Asker::default() }, ..occasion };
+        let transaction = self.finish(entry, id, occasion, reply);
+        if matches!(&transaction, Some(Some(ends)) if ends.len() == count) && bytes.len() <= MAX_SPARE {
+            let mut told = Vec::new();
+            Told { transaction, ..Told::of(&bytes) }.put(&mut told);
+            let mut kept = self.shard.kept.lock();
+            kept.keep((id.life, id.number), told, entry.now);
+            kept.note_sent((id.life, id.number));
+        }
+    }
+
+    /// Writes the replies that this replica has kept at a recovery, if it has them.
+    fn kept_replies(&self, id: TransactionId, reply: &mut Reply<'_>) -> Ends {
+        let kept = self.shard.kept.lock().find((id.life, id.number))?;
+        let told = Told::read(&mut &kept[..]).ok()?;
+        reply.raw(told.bytes);
+        told.transaction
+    }
+
+    /// An entry is skipped: the holds lapse that it would have ended.
+    pub(super) fn skip_steps(&self, entry: &[u8]) {
+        let Ok((.., mut units)) = proposal::decode(entry) else {
+            // Of the steps that end a hold, only a commit can be so long that it comes in parts.
+            return self.shard.holds.lapse(|_, hold| hold.decider == self.shard.id);
+        };
+        units.take_preamble();
+        let ended = BTreeSet::from_iter(units.filter_map(|unit| match unit {
+            Ok(Unit::TwoPhase(body)) => TwoPhaseStep::read(body).ok()?.ended(),
+            _ => None,
+        }));
+        self.shard.holds.lapse(|id, _| ended.contains(&id));
+    }
+
     /// Executes a part, and then ends its transaction's hold if there is one.
     fn execute_part(
         &self,
@@ -196,13 +248,11 @@ impl ShardMachine {
 
         let ends =
             shard.transaction(&[], requests, (occasion, &mut entry.stopwatch), reply).unwrap_or_default();
+        // Before the results, which may change what was read; and behind them, for what was read after that.
+        self.remember_tracked(part, occasion);
         if !results.is_empty() {
             self.store(results, part, occasion);
-        }
-        if let Some(author) = occasion.asker.author.filter(|_| occasion.asker.tracking) {
-            for key in &part.tracked {
-                shard.observer.remember(author, key);
-            }
+            self.remember_tracked(part, occasion);
         }
         if let Some(departure) = &mut entry.departure {
             let executed = |nth| Occasion { seed: seed_of(occasion.seed, nth), ..occasion };
@@ -210,6 +260,14 @@ impl ShardMachine {
         }
         shard.holds.end(id);
         Some(entry.note_ends(ends, requests.len(), occasion))
+    }
+
+    fn remember_tracked(&self, part: &Part<'_>, occasion: Occasion) {
+        if let Some(author) = occasion.asker.author.filter(|_| occasion.asker.tracking) {
+            for key in &part.tracked {
+                self.shard.observer.remember(author, key);
+            }
+        }
     }
 
     /// Executes a part's results. Subscribers hear what the client's commands have done, and not how that was stored.
@@ -237,3 +295,6 @@ fn needs_of<'k>(keys: impl Iterator<Item = &'k [u8]>) -> Needs {
     slots.dedup();
     Needs::Slots(slots)
 }
+
+#[cfg(test)]
+mod tests;
