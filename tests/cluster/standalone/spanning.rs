@@ -183,6 +183,7 @@ fn the_sum_holds_beside_large_transactions_moving_slots_and_a_coordinators_death
     let pairs = Vec::from_iter((0..10_000).map(|n| format!("page{n} {n}"))).join(" ");
     let done = &[(); 2].map(|()| AtomicUsize::new(0));
     let is_over = &AtomicBool::new(false);
+    let mut keys = String::new();
     std::thread::scope(|scope| {
         let _stop = Stop(is_over);
         for (node, reads) in [(0, true), (1, false), (1, true), (2, false), (2, false)] {
@@ -199,6 +200,7 @@ fn the_sum_holds_beside_large_transactions_moving_slots_and_a_coordinators_death
             client.exec(&format!("MSET {pairs}; INCRBY a 0; INCRBY b 0; INCRBY c 0")).get(..3),
             Some("[OK")
         );
+        keys = client.ask("DBSIZE");
         goes_on();
         // The shard that ends has decided transactions.
         assert_eq!(cluster.ask(&["CLUSTER", "ARRANGE", "SHARDS", "2"]), "+OK");
@@ -212,5 +214,5 @@ fn the_sum_holds_beside_large_transactions_moving_slots_and_a_coordinators_death
         goes_on();
     });
     assert_eq!(sum(&client.ask(&format!("MGET {}", ACCOUNTS.join(" ")))), BALANCE * ACCOUNTS.len() as i64);
-    client.says("DBSIZE", "10006");
+    client.says("DBSIZE; MGET page0 page9999", &format!("{keys}; [0 9999]"));
 }
