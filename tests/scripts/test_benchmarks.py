@@ -2,6 +2,7 @@
 
 import json
 import os
+import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -133,6 +134,14 @@ def test_every_case_across_shards_runs(tmp_path: Path) -> None:
     assert len(rows) == 8 and all(ratio["median"] > 0 for row in rows.values() for ratio in row["ratios"].values()), printed
     assert rows["lone multi"]["ratios"]["p50_us / SET"]["median"] > 1, printed
     assert {"set_many_max_ms / 1 shard", "get_max_ms / 3 shards, no set_many"} < set(rows["set_many 2-client plain"]["ratios"]), printed
+
+
+@pytest.mark.long
+@pytest.mark.skipif(not shutil.which("valgrind"), reason="Valgrind is not installed")
+def test_a_build_takes_as_many_instructions_as_itself(tmp_path: Path) -> None:
+    rows, printed = bench(tmp_path, "--earlier", server(), "--only", "instructions", "multi standalone-port p100")
+    (row,) = rows.values()
+    assert row["figures"]["slotcast"]["instructions"] > 1000 and 0.9 < row["ratios"]["instructions / earlier"]["median"] < 1.1, printed
 
 
 @pytest.mark.long

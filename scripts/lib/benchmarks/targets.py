@@ -201,10 +201,8 @@ class Nodes(Target):
     clustered = True
 
     def __init__(self, stack: ExitStack, kind: Kind, flags: Sequence[str] = (), *, shards: int = MASTERS, plain: bool = False,
-                 delay: Delay | None = None, offsets: Mapping[str, int] | None = None, env: Mapping[str, str] | None = None,
-                 prefix: Sequence[str] = ()) -> None:
-        self.cluster = SlotcastCluster(" ".join([*flags, "--cluster-shards", str(shards)]), binary=kind.binary, plain=plain, env=env,
-                                       prefix=prefix)
+                 delay: Delay | None = None, offsets: Mapping[str, int] | None = None, env: Mapping[str, str] | None = None) -> None:
+        self.cluster = SlotcastCluster(" ".join([*flags, "--cluster-shards", str(shards)]), binary=kind.binary, plain=plain, env=env)
         stack.callback(release, self.cluster.base)
         self.cluster.offsets.update(offsets or {})
         ports = [self.cluster.port(node) for node in (1, 2, 3)]
