@@ -2,6 +2,7 @@
 //! one moment.
 
 pub mod calls;
+pub mod cross_shard;
 pub mod latency;
 mod rates;
 pub mod slow;
@@ -12,6 +13,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use parking_lot::Mutex;
 
 use crate::metrics::calls::Calls;
+use crate::metrics::cross_shard::CrossShard;
 use crate::metrics::latency::Latencies;
 use crate::metrics::rates::Rates;
 use crate::metrics::slow::SlowLog;
@@ -81,6 +83,8 @@ pub struct Metrics {
     pub defrag: Defrag,
     /// SETs acknowledged before they were replicated.
     pub early_fills: Counter,
+    /// Transactions and commands across shards.
+    pub cross_shard: CrossShard,
     /// Times that a connection has waited before it could go on with its requests.
     pub request_waits: Counter,
     /// Error replies.
@@ -164,6 +168,7 @@ impl Metrics {
         counters.iter().for_each(|counter| counter.reset());
         self.errors.0.lock().clear();
         self.calls.reset();
+        self.cross_shard.reset();
     }
 }
 

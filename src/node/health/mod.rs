@@ -2,6 +2,7 @@
 
 mod backlog;
 pub mod files;
+mod holds;
 pub mod progress;
 mod restart;
 mod slowness;

@@ -14,6 +14,7 @@ use slotcast_session::info::exposition::DiskSpeed;
 use tokio::time::{Instant, sleep};
 
 use crate::node::health::backlog::Backlog;
+use crate::node::health::holds;
 use crate::node::health::slowness::Slowness;
 use crate::server::admin::health::readings::WriteReading;
 use crate::server::{SINGLE, Server};
@@ -47,6 +48,7 @@ pub async fn watch(server: Arc<Server>, wal: Option<Wal>) {
             None => WriteReading {
                 disk: wal.as_ref().map(speed),
                 overdue: watch.overdue_shards(context, now),
+                lasting_holds: holds::sample(&server),
                 ..WriteReading::default()
             },
         };

@@ -168,6 +168,7 @@ impl Examiner {
             led: context.led().into_iter().filter(|(shard, _)| !stale.contains(shard)).collect(),
             refused_slots: view.as_ref().map(|view| self.refusals.slots(view)).unwrap_or_default(),
             adopted: view.as_ref().map(|view| self.refusals.adopted(view)).unwrap_or_default(),
+            lasting_holds: self.readings.writes.load().lasting_holds.clone(),
             unreached: view.map(|view| view.unreachable.clone()).unwrap_or_default(),
             standing: Some(standing),
             impacts: found.impacts,

@@ -4,6 +4,7 @@
 //! has left. What the steps do is in [`slotcast_shard::two_phase`].
 
 pub mod coordinator;
+mod counting;
 pub mod gathering;
 pub mod plan;
 pub mod recovery;

@@ -104,7 +104,7 @@ async fn end_hold(server: Arc<Server>, shard: Arc<Shard>, id: TransactionId, dec
         false => (TwoPhaseStep::Release(id), "released"),
     };
     tracing::debug!("{}: a transaction whose coordinator is silent is {outcome}", shard.id);
-    submit(&shard, &step).await
+    submit(&shard, &step).await.inspect(|()| server.context.metrics.cross_shard.recovered_holds.add(1))
 }
 
 /// Once this is false, it stays so.

@@ -177,7 +177,7 @@ impl Connection {
         let (tell, ending) = oneshot::channel();
         let serving = self.server.drain.serve();
         spawn(Class::Client, async move {
-            let _ = tell.send(coordinator.run().await);
+            let _ = tell.send(coordinator.run_counted().await);
             drop(serving);
         });
         let ending = self.await_outcome(ending, Instant::now(), plan.bytes).await;

@@ -5,6 +5,7 @@ mod documents_filters;
 mod failovers;
 mod fills;
 mod import_command;
+mod lasting_holds;
 mod merging;
 mod moments;
 mod near_caches;

@@ -13,6 +13,7 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::exemplar::Exemplar;
 use prometheus_client::registry::Registry;
 use slotcast_base::metrics::calls::Sums;
+use slotcast_base::metrics::cross_shard::Figures;
 use slotcast_command::spec::Flags;
 use slotcast_topology::PortKind;
 use slotcast_topology::copies::Led;
@@ -70,6 +71,7 @@ pub fn page(context: &Context, figures: &HealthFigures) -> String {
     families.extend(keys(&facts, log));
     families.extend(import(facts.import.as_ref()));
     families.extend(cluster(context));
+    families.extend(cross_shard(&facts.cross_shard));
     families.extend(health(figures));
     let mut registry = Registry::with_prefix("slotcast");
     registry.register_collector(Box::new(Page { families, durations }));
@@ -180,6 +182,17 @@ fn import(import: Option<&Progress>) -> Vec<Family> {
         gauges("import_copied_ratio", "How much of its first copy has come.", figure(|import| Some(f64::from(import.percent?) / 100.0))),
         gauges("import_lag_seconds", "How far it is behind its source after that.", figure(|import| Some(import.lag? as f64 / 1000.0))),
         gauges("import_idle_seconds", "Since its last batch.", figure(|import| Some(import.idle as f64 / 1000.0))),
+    ]
+}
+
+#[rustfmt::skip]
+fn cross_shard(figures: &Figures) -> Vec<Family> {
+    let attempts = figures.attempts.iter().map(|(outcome, count)| (vec![("outcome", (*outcome).to_owned())], *count as f64));
+    vec![
+        counters("cross_shard_transactions", "Attempts at transactions and commands across shards, by their outcome.", attempts.collect()),
+        gauge("cross_shard_holds", "Parts of such transactions that hold slots of the shards led here.", figures.open_holds as f64),
+        gauge("cross_shard_oldest_hold_seconds", "Age of the oldest of these holds.", figures.oldest_hold_millis as f64 / 1000.0),
+        counter("cross_shard_recovered_holds", "Holds that this leader has ended for a silent coordinator.", figures.recovered_holds),
     ]
 }
 

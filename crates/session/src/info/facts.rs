@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use slotcast_base::metrics::calls::Sums;
+use slotcast_base::metrics::cross_shard;
 use slotcast_base::platform;
 use slotcast_base::platform::figures::Vitals;
 use slotcast_config::setting::{Choice, Live, Startup};
@@ -102,6 +103,7 @@ pub struct Facts {
     pub defrag_current_millis: u64,
     pub defrag_effort: u64,
     pub early_fills: u64,
+    pub cross_shard: cross_shard::Figures,
     pub request_waits: u64,
     pub error_replies: u64,
     pub output_limit_disconnections: u64,
@@ -270,6 +272,7 @@ impl Facts {
         self.stages = slotcast_event_loop::stage::times();
         self.evicted_clients = metrics.evicted_clients.count();
         self.early_fills = metrics.early_fills.count();
+        self.cross_shard = metrics.cross_shard.figures();
         self.request_waits = metrics.request_waits.count();
         self.error_replies = metrics.error_replies.count();
         self.dropped_messages = metrics.messages_dropped.count();

@@ -165,7 +165,7 @@ fn persistence(facts: &Facts) -> Vec<(String, String)> {
 }
 
 fn stats(facts: &Facts) -> Vec<(String, String)> {
-    lines! {
+    let mut lines = lines! {
         "total_connections_received": facts.connections,
         "total_commands_processed": facts.commands,
         "instantaneous_ops_per_sec": format!("{:.0}", facts.rates[0]),
@@ -200,7 +200,13 @@ fn stats(facts: &Facts) -> Vec<(String, String)> {
         "total_request_waits": facts.request_waits,
         "eventloop_threads": facts.event_loop.width,
         "eventloop_stalls": facts.event_loop.stalls,
-    }
+        "cross_shard_holds": facts.cross_shard.open_holds,
+        "cross_shard_oldest_hold_ms": facts.cross_shard.oldest_hold_millis,
+        "cross_shard_recovered_holds": facts.cross_shard.recovered_holds,
+    };
+    let attempts = facts.cross_shard.attempts.iter();
+    lines.extend(attempts.map(|(outcome, count)| (format!("cross_shard_{outcome}"), count.to_string())));
+    lines
 }
 
 /// Redis's form of what a leader knows of its followers. Their addresses are other masters' addresses, which is why CLUSTER

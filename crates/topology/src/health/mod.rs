@@ -2,6 +2,7 @@
 //! themselves in, sentences out.
 
 mod groups;
+pub mod holds;
 pub mod impact;
 pub mod import;
 pub mod loss;
@@ -93,6 +94,7 @@ pub fn examine(view: &View, nodes: &BTreeMap<NodeId, Known>) -> Health {
     let nodes = &unasked.chain(nodes.clone()).collect();
     let case = Case { view, nodes };
     found.extend(case.shards());
+    found.extend(case.lasting_holds());
     let import = import_of(nodes);
     if let Some(import) = &import {
         found.push((if import.needs_operator() { State::Degraded } else { State::Good }, import.sentence()));

@@ -189,7 +189,7 @@ impl Case<'_> {
     }
 }
 
-fn seconds(time: Duration) -> String {
+pub(super) fn seconds(time: Duration) -> String {
     match time.as_secs() {
         0 => "a moment".to_owned(),
         seconds @ 1..120 => format!("{seconds} s"),

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use slotcast_base::id::{GroupId, MemberId, NodeId, TransferId};
 
 use crate::copies::Led;
+use crate::health::holds::LastingHolds;
 use crate::health::impact::Impacts;
 use crate::health::import::{Imports, Progress};
 use crate::health::settings::Settings;
@@ -56,6 +57,9 @@ pub struct Report {
     /// transfer by which it did.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub adopted: BTreeMap<u64, (TransferId, Ranges)>,
+    /// Since version 8: the slots of the shards that it leads which transactions have held for seconds.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub lasting_holds: Vec<LastingHolds>,
     /// Since version 6: the nodes that it does not reach.
     pub unreached: BTreeSet<NodeId>,
     /// Since version 6: the imports into its replicas.

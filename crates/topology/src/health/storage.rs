@@ -37,6 +37,9 @@ impl Case<'_> {
         let mut impacts = Impacts::new();
         for (_, report) in self.reports() {
             impacts.extend(&report.impacts);
+            if !report.lasting_holds.is_empty() {
+                impacts.insert(Impact::NoRequests);
+            }
             let lacks_room = report.refuses_growth || report.disk.is_some_and(|(free, needed)| free < needed);
             if lacks_room || report.disk_trouble.is_some() {
                 impacts.insert(Impact::Disk);

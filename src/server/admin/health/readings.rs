@@ -9,6 +9,7 @@ use slotcast_net::tls::certificates::Certificates;
 use slotcast_net::tls::validity::Validity;
 use slotcast_session::context::Context;
 use slotcast_session::info::exposition::DiskSpeed;
+use slotcast_topology::health::holds::LastingHolds;
 use slotcast_topology::health::impact::Impact;
 use tokio::time::Instant;
 
@@ -51,6 +52,8 @@ pub struct WriteReading {
     pub is_stalled: bool,
     /// The shards led here in which a write has waited for seconds.
     pub overdue: Vec<GroupId>,
+    /// The slots of the shards led here that transactions have held for seconds.
+    pub lasting_holds: Vec<LastingHolds>,
 }
 
 impl WriteReading {
