@@ -2,12 +2,13 @@
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 
+use slotcast_base::version::WHOLE_DATABASES;
 use slotcast_command::keys::databases::MIXED;
 
 use super::merging::last_error;
 use super::near_caches::{cache_at, until_hit};
 use super::tracking::Tracker;
-use super::{OFFSET, Plain, leader, serves_one_slot_in, start};
+use super::{OFFSET, Plain, leader, planned, serves_one_slot_in, start};
 use crate::moment_cases::Stop;
 use crate::nodes::{Cluster, NODES, ask, is_arranged};
 
@@ -199,4 +200,23 @@ fn work_in_a_numbered_database_goes_on_while_the_cluster_is_divided_and_merged()
     }
     cluster.has(0..100);
     cluster.has_equal_copies();
+}
+
+#[test]
+fn several_shards_have_numbered_databases_once_the_last_node_is_upgraded() {
+    let mut cluster = planned(NODES, "numbered-upgrade", &[]);
+    cluster.version = Some(WHOLE_DATABASES - 1);
+    let mut cluster = cluster.serving();
+    cluster.version = None;
+    for node in 0..NODES {
+        let mut client = Plain::at(&cluster, 0);
+        client.says("CONFIG GET databases", "[databases 1]");
+        let refusal = last_error(&mut client, "SELECT 1");
+        assert!(refusal.contains("This needs a cluster of one shard"), "{refusal}");
+        cluster.stop(node);
+        cluster.run(node);
+        cluster.serves();
+    }
+    cluster.eventually("it has them", || Plain::at(&cluster, 0).ask("SELECT 1") == "OK");
+    in_database(&cluster, 0, 1).says("MSETNX a 1 c 2; RENAME a b; DBSIZE", "1; OK; 2");
 }
