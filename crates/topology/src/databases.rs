@@ -62,7 +62,7 @@ mod tests {
 
     use super::*;
     use crate::arrangement::{Arrangement, Wish};
-    use crate::capacity::Sizes;
+    use crate::capacity::{Limit, Sizes};
     use crate::change::Change;
     use crate::migrations::Wanted;
     use crate::{Node, planning};
@@ -156,8 +156,12 @@ mod tests {
         wish(&mut topology, 2);
         let division = planning::next(&topology, &BTreeSet::new(), 0).unwrap();
         apply(&mut topology, &division);
-        let sizes =
-            Sizes { shards: [(FIRST, 1000)].into(), immovable: [(FIRST, 600)].into(), ..Sizes::default() };
+        let sizes = Sizes {
+            shards: [(FIRST, 1000)].into(),
+            immovable: [(FIRST, 600)].into(),
+            limits: [(node(1, 0).0, Limit { bytes: 2000, evicts: false })].into(),
+            ..Sizes::default()
+        };
         assert_eq!(sizes.migrated(&topology).shards, [(FIRST, 800), (GroupId(2), 200)].into());
     }
 

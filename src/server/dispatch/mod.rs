@@ -32,6 +32,7 @@ pub mod routing;
 pub mod run;
 mod screen;
 pub mod scripts;
+mod selections;
 pub mod spanning;
 pub mod step;
 mod subscribing;

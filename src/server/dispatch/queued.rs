@@ -6,7 +6,6 @@ use slotcast_command::error::CommandError;
 use slotcast_command::keys::scan::walked;
 use slotcast_command::spec::{Command, Run};
 use slotcast_session::Session;
-use slotcast_session::commands::connection::selected;
 use slotcast_session::context::Context;
 use slotcast_session::entry::Entry;
 use slotcast_session::state::transaction::Queued;
@@ -21,6 +20,7 @@ use tokio::time::Instant;
 
 use crate::server::dispatch::routing::stale_maps::may_flush_too_little;
 use crate::server::dispatch::scripts::Scripted;
+use crate::server::dispatch::selections::selections;
 use crate::server::dispatch::turn::Turn;
 use crate::server::script::caller::Postponed;
 use crate::server::script::messages::Numbered;
@@ -104,22 +104,6 @@ pub fn selected_databases(
         }
     }
     Some(selections)
-}
-
-/// The database that is selected at each data request of a transaction.
-pub fn selections(turn: &Turn<'_>, session: &Session, queued: &Queued) -> Vec<u32> {
-    let mut database = session.database;
-    let mut placed = Vec::new();
-    let requests = entries(queued).zip(&queued.requests).enumerate();
-    for (_, (entry, args)) in requests.filter(|(at, _)| !queued.denied.contains_key(at)) {
-        let args = args.as_args();
-        if entry.session.is_none() {
-            placed.push(database);
-        } else if entry.name == "select" {
-            database = selected(session.port, &turn.server.context, args).unwrap_or(database);
-        }
-    }
-    placed
 }
 
 /// Whether a transaction for one shard also walks the keys of other shards that this node leads. It then runs as a script does.

@@ -26,7 +26,7 @@ use smallvec::SmallVec;
 use tokio::time::Instant;
 
 use crate::server::dispatch::afar::Afar;
-use crate::server::dispatch::queued::selections;
+use crate::server::dispatch::selections::selections;
 use crate::server::dispatch::step::{Obstacle, Refusal};
 use crate::server::dispatch::turn::Turn;
 use crate::server::push::mirrored::needs_mirror;
