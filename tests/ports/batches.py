@@ -161,7 +161,7 @@ class Meter:
 
     def modes(self, sample: Sample) -> Iterator[bool]:
         """Whether SETs stand between the sample's requests, for each batch that this way is held to."""
-        if sample.needs and self.way.name not in STANDALONE or sample.needs == "databases" and self.cluster.shards > 1:
+        if sample.needs and self.way.name not in STANDALONE or sample.needs == "one shard" and self.cluster.shards > 1:
             return
         # A node without a replica waits for the leader at each change between reads and writes.
         if self.way.name in CLUSTER_WRITERS and not (self.way.name == WITHOUT_REPLICA and sample.kind == "read"):

@@ -51,13 +51,14 @@ class Request(NamedTuple):
 class Mix:
     """A message is `KIND NUMBER [KEY VALUE]...`: these keys of database 0 were set to these rising values before it."""
 
-    def __init__(self, seed: int, shards: int, is_standalone: bool, has_replica: bool) -> None:
+    def __init__(self, seed: int, shards: int, is_standalone: bool, has_replica: bool, is_upgraded: bool) -> None:
         self.random = random.Random(seed)
         self.is_standalone = is_standalone
         self.is_undivided = is_standalone and shards == 1
+        self.spans_slots = self.is_undivided or (is_standalone and is_upgraded)
         self.has_replica = has_replica
         self.tags = TAGS if is_standalone or shards == 1 else TAGS[:2]
-        self.databases = [0, 1] if self.is_undivided else [0]
+        self.databases = [0, 1] if self.spans_slots else [0]
         self.database = 0
         self.number = 0
         self.marks: dict[str, int] = {}
@@ -68,7 +69,7 @@ class Mix:
 
     def ending(self) -> list[Request]:
         """The last event of every sequence that a subscriber hears."""
-        text = "".join(f"SET k{tag}end 1;" for tag in self.tags) + f"SPUBLISH {SHARD_CHANNEL} end; PUBLISH {CHANNEL} end"
+        text = "SELECT 0;" + "".join(f"SET k{tag}end 1;" for tag in self.tags) + f"SPUBLISH {SHARD_CHANNEL} end; PUBLISH {CHANNEL} end"
         return [Request(words, True) for words in parse(text)]
 
     def spread(self, text: str) -> str:
@@ -106,7 +107,9 @@ class Mix:
         kinds = self.random.choice([[WRITES], [READS], [WRITES, READS, SCRIPTS, KEYLESS, POPS, messages], [WRITES, READS, INVALID]])
         body = [self.random.choice(self.random.choice(kinds)) for _ in range(self.random.randrange(5))]
         text = f"MULTI; {';'.join(body)}; {'DISCARD' if self.random.random() < 0.1 else 'EXEC'}"
-        return self.spread(text) if self.is_undivided and self.random.random() < 0.5 else text
+        is_whole = self.is_undivided or self.database > 0
+        may_spread = is_whole or (self.spans_slots and SCRIPTS not in kinds)
+        return self.spread(text) if may_spread and self.random.random() < 0.5 else text
 
     def watched(self) -> str:
         # Without a replica, any delete in its slot counts as a change of an absent key.

@@ -171,11 +171,11 @@ def difference(what: str, ours: list, theirs: list) -> list[str]:
     return []
 
 
-def sequences(events: list[Event], tags: list[str]) -> dict[str, list[Event]]:
+def sequences(events: list[Event], parts: list[str]) -> dict[str, list[Event]]:
     """The parts of what a subscriber hears that keep Redis's order."""
     found = {"messages": [event for event in events if not event[0].startswith(NOTIFICATION)]}
-    for tag in tags:
-        found[f"notifications of k{tag}*"] = [event for event in events if f"__:k{tag}" in event[0]]
+    for part in parts:
+        found[f"notifications of *{part}*"] = [event for event in events if part in event[0]]
     return found
 
 
@@ -187,7 +187,7 @@ def writes_before(events: list[Event]) -> dict[str, int]:
 
 def compare(site: Site, cluster: Cluster, name: str, seed: int, fault: Fault | None) -> list[str]:
     way = cluster.ways[name]
-    mix = Mix(seed, cluster.shards, name in STANDALONE, name != WITHOUT_REPLICA)
+    mix = Mix(seed, cluster.shards, name in STANDALONE, name != WITHOUT_REPLICA, cluster.is_upgraded)
 
     def steps() -> Iterator[list[Request]]:
         endless = mix.steps()
@@ -206,9 +206,9 @@ def compare(site: Site, cluster: Cluster, name: str, seed: int, fault: Fault | N
     theirs = play(seed, mix, site.redis.port, [site.redis.port] * (2 if mix.is_standalone else 1), [ours.requests], None)
     failures = ours.failures + theirs.failures + difference("replies", ours.replies, theirs.replies)
     failures += difference("data", ours.data, theirs.data)
-    tags = mix.tags if cluster.shards > 1 else [""]
+    parts = [*(f"@0__:k{tag}" for tag in mix.tags), "@1__:k"] if cluster.shards > 1 else ["__:k"]
     for place, heard, expected in zip(("the same node", "another node"), ours.events, itertools.cycle(theirs.events)):
-        for (what, one), other in zip(sequences(heard, tags).items(), sequences(expected, tags).values()):
+        for (what, one), other in zip(sequences(heard, parts).items(), sequences(expected, parts).values()):
             failures += difference(f"{what} at {place}", one, other)
         # A notification may come late, but with one shard never early. The cluster port does not wait for other nodes' subscribers.
         if cluster.shards == 1 and (mix.is_standalone or place == "the same node"):

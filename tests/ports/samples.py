@@ -21,7 +21,7 @@ class Sample(NamedTuple):
     # "write", "read", "keyless", or "other": a keyless request that may need the log.
     kind: str
     is_refused: bool = False
-    # "databases" takes the standalone port of one shard; "slots" any standalone port.
+    # "standalone": that port. "one shard": that too, for with several the sample is refused or ends a batch.
     needs: str = ""
 
 
@@ -128,7 +128,7 @@ def commands(port: int) -> list[Sample]:
         own = flags[name.lower().replace(" ", "|")]
         flagged = "write" if "write" in own else "read" if "readonly" in own else "keyless"
         kind = next((kind for kind, names in KINDS.items() if names.fullmatch(name)), flagged)
-        needs = "databases" if name in ("MOVE", "SWAPDB") else ""
+        needs = "one shard" if name in ("MOVE", "SWAPDB") else ""
         samples.append(Sample(name, requests.get(name), kind, name in failing or bool(REFUSED.fullmatch(name)), needs))
     return samples
 
@@ -151,7 +151,8 @@ SHAPES = [
     shape("MULTI that writes", "write", f"MULTI; INCR @string; EXPIRE @string {LATER}; EXEC"),
     shape("MULTI that reads", "read", "MULTI; GET @string; PTTL @string; EXEC"),
     shape("MULTI that is empty", "keyless", "MULTI; EXEC"),
-    shape("MULTI over slots", "write", "MULTI; INCR a; INCR b; EXEC", needs="databases"),
+    shape("MULTI over slots", "write", "MULTI; INCR a; INCR b; EXEC", needs="one shard"),
+    shape("MULTI over slots of a numbered database", "write", "SELECT 1; MULTI; INCR a; INCR b; EXEC", needs="standalone"),
     shape("MULTI with a script", "write", f"MULTI; INCR @string; EVAL {WRITING_SCRIPT} 1 @string; EXEC"),
     shape("MULTI with PUBLISH", "write", "MULTI; INCR @string; PUBLISH news 1; EXEC"),
     shape("MULTI with only PUBLISH", "keyless", "MULTI; PUBLISH news 1; EXEC"),
@@ -164,7 +165,7 @@ SHAPES = [
     shape("invalid type", "write", "LPUSH @string 1", is_refused=True),
     shape("invalid number of keys", "write", "EVAL return 9 @string", is_refused=True),
     shape("invalid timeout", "write", "BLPOP @list never", is_refused=True),
-    shape("invalid across slots", "write", "RENAME a b", is_refused=True),
+    shape("invalid across slots", "write", "RPOPLPUSH @string a", is_refused=True),
     shape("invalid for the user", "write", "SET secret@ 1", is_refused=True),
     shape("BRPOP of a stored element", "write", "BRPOP @new @list 0"),
     shape("BLPOP behind its push", "write", "RPUSH @new 1; BLPOP @new 0"),
@@ -173,8 +174,8 @@ SHAPES = [
     shape("XREAD BLOCK of a stored entry", "read", "XREAD BLOCK 0 STREAMS @stream 0"),
     shape("XREADGROUP BLOCK behind XADD", "write", "XADD @stream * f 1; XREADGROUP GROUP 1 1 BLOCK 0 STREAMS @stream >"),
     shape("SELECT of the same database", "keyless", "SELECT 0"),
-    shape("SELECT of another database", "write", "SELECT 1; INCR @string; SELECT 0", needs="databases"),
-    shape("MGET over slots", "read", "MGET a b c", needs="slots"),
-    shape("MSET over slots", "write", "MSET a 1 b 1 c 1", needs="slots"),
-    shape("DEL over slots", "write", "DEL a b c", needs="slots"),
+    shape("SELECT of another database", "write", "SELECT 1; INCR @string; SELECT 0", needs="one shard"),
+    shape("MGET over slots", "read", "MGET a b c", needs="standalone"),
+    shape("MSET over slots", "write", "MSET a 1 b 1 c 1", needs="standalone"),
+    shape("DEL over slots", "write", "DEL a b c", needs="standalone"),
 ]

@@ -1,6 +1,7 @@
 """The tables of closed clients, messages and runs expect the same at every port and at Redis.
 
-The cases "batches" count what pipelines cost, and "pipelines" compares random ones with Redis. These are named by layout and way:
+The cases "batches" count what pipelines cost, and "pipelines" compares random ones with Redis, as "transactions" does with
+transactions and commands across shards. These are named by layout and way:
 
   scripts/pytest tests/ports --long -k "batches and follower and plain" --commands "client *" "multi *"
 """
@@ -12,6 +13,7 @@ import closed_clients
 import messages
 import pipelines
 import runs
+import transactions
 from ways import Site
 
 TABLES = {"closed clients": closed_clients.CASES, "messages": messages.CASES, "runs": runs.CASES}
@@ -23,6 +25,7 @@ def pytest_generate_tests(metafunc):
         "tables": {f"{table}: {name}": case for table, cases in TABLES.items() for name, case in cases.items()},
         "layouts": batches.cases(options.long, options.commands) | pipelines.cases(options.long, options.seed, options.seeds),
     }
+    groups["layouts"] |= transactions.cases(options.long, options.seed, options.seeds)
     rows = [pytest.param(case, id=name, marks=pytest.mark.xdist_group(group)) for group in groups for name, case in groups[group].items()]
     metafunc.parametrize("case", rows)
 

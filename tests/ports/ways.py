@@ -42,6 +42,7 @@ class Cluster:
 
     def __init__(self, shards: int, first_version: int | None = None) -> None:
         self.shards = shards
+        self.is_upgraded = first_version is None
         ports = sorted(new_port() for _ in range(4 if shards == 1 else 5))
         flags = [*DEBUG, *seed_flags(ports[:3]), "--cluster-shards", shards, "--cluster-replace-after", 3600]
         flags += [*certificates.flags(certificate_folder()), "--tls-auth-clients", "no"]
