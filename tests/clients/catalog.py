@@ -30,7 +30,7 @@ class Client:
     alone: str = "never"  # whether its commands run on a single node: `too`, or `only` there
     brings_cluster: bool = False  # its commands start their own
     last_line: str = ""  # what its commands end with, if they are an example that prints no tests
-    plain: list = None  # a loop at the followers' standalone ports
+    plain: list = None  # a loop at the standalone ports of nodes that live
     sentinel: list = None  # a loop at the master that the sentinels name
 
     def may_fail(self, fault):
@@ -95,6 +95,8 @@ def clients():
         python_program("RQ", "rq_jobs.py", plain=[PYTHON, "rq_jobs.py"]),
         Client("plain clients on three shards", "programs", [*PYTEST, "newcomer.py"], needs_slotcast=True, brings_cluster=True),
         Client("Django's cache", "programs", plain=[PYTHON, "django_cache.py"]),
+        Client("redis-py's transactions", "programs", plain=[PYTHON, "transfers.py"]),
+        Client("Keyv's Redis store", "programs", plain=["node", "keyv_cache.mjs"]),
         Client("ioredis 5, not as a cluster client", "programs", sentinel=["node", "sentinels.mjs", "ioredis"]),
         Client("node-redis 5, not as a cluster client", "programs", sentinel=["node", "sentinels.mjs", "node-redis"]),
         Client("redis-py, not as a cluster client", "programs", sentinel=[PYTHON, "sentinels.py"]),

@@ -38,7 +38,7 @@ def pytest_generate_tests(metafunc):
         "test_a_single_node": [c for c in anywhere if c.alone != "never"],
         "test_reads_go_to_replicas": [c for c in on_slotcast if c.replicas],
         "test_reads_stay_in_their_zone": [c for c in on_slotcast if c.zones],
-        "test_a_kill_of_the_only_leader": [c for c in on_slotcast if (c.plain or c.sentinel) and not options.no_faults],
+        "test_a_kill_under_plain_clients": [c for c in on_slotcast if (c.plain or c.sentinel) and not options.no_faults],
         "test_its_own_cluster": [c for c in anywhere if c.brings_cluster],
         "test_faults_under_load": [] if options.no_faults else looping,
     }[metafunc.function.__name__]
@@ -51,7 +51,7 @@ def pytest_generate_tests(metafunc):
 
 def clients_of(request, test):
     """Those for which that test will run."""
-    return [item.callspec.params["client"] for item in request.session.items if item.function is test]
+    return list(dict.fromkeys(item.callspec.params["client"] for item in request.session.items if item.function is test))
 
 
 def report(subtests, test, why_not, remark=""):
@@ -186,15 +186,16 @@ def test_reads_stay_in_their_zone(client, near, replicated, run):
     assert [n for n in NODES if reads(cluster, n) > before[n]] == [near]
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture(scope="module", params=[3, *(pytest.param(shards, marks=pytest.mark.long) for shards in (6, 1))], ids="shards: {}".format)
 def plain_verdicts(request, options):
-    with keeping_logs(SlotcastCluster("--cluster-shards 1", plain=True, own_session=True), options.keep_logs) as cluster:
-        cluster.wait_all_home(1)
-        return run_plain(clients_of(request, test_a_kill_of_the_only_leader), cluster)
+    shards = request.param
+    nodes = SlotcastCluster(f"--cluster-shards {shards}", plain=True, nodes=max(shards, 3), own_session=True)
+    with keeping_logs(nodes, options.keep_logs) as cluster:
+        return run_plain(clients_of(request, test_a_kill_under_plain_clients), cluster, shards)
 
 
 @group("own")
-def test_a_kill_of_the_only_leader(client, plain_verdicts, subtests):
+def test_a_kill_under_plain_clients(client, plain_verdicts, subtests):
     for verdict in plain_verdicts[client]:
         report(subtests, *verdict)
 

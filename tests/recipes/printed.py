@@ -1,11 +1,10 @@
-"""Reads the recipes from docs/clients.md: each section's code block, and the port and the shards that it states in bold."""
+"""Reads the recipes from docs/clients.md: each section's code block, and the port that it states in bold."""
 
 import re
 from dataclasses import dataclass
 from pathlib import Path
 
 PAGE = Path(__file__).resolve().parents[2] / "docs/clients.md"
-SHARDS = {"one shard": 1, "any number of shards": 3}
 TRIAL_PORTS = {"cluster": 7000, "standalone": 7100, "sentinel": 7200}
 PRODUCTION_LINES = re.compile(r"(?:#|//) In production:\n((?:[ \t]*(?:#|//) .*\n)+)")
 AUTHORITY = "/etc/slotcast/tls/ca.crt"
@@ -15,7 +14,6 @@ AUTHORITY = "/etc/slotcast/tls/ca.crt"
 class Recipe:
     name: str
     port: str
-    shards: int
     code: str
 
     @property
@@ -32,8 +30,8 @@ class Recipe:
         if cluster.password:
             code = PRODUCTION_LINES.sub(lambda lines: re.sub(r"(?m)^\s*(#|//) ", "", lines[1]), code)
         addresses = {}
-        # For the standalone port, the only address is that of the load balancer.
-        for node, port in enumerate(cluster.client_ports(self.port), 1):
+        # A recipe names three nodes, however many there are. For the standalone port, the only address is that of the load balancer.
+        for node, port in enumerate(cluster.client_ports(self.port)[:3], 1):
             if self.suits_trial:
                 addresses[str(TRIAL_PORTS[self.port] + node)] = str(port)
             elif self.port == "sentinel":
@@ -58,8 +56,7 @@ def recipes():
             continue
         prose = " ".join(section.split())
         port = re.search(r"\*\*(\w+) port\*\*", prose)
-        shards = re.search(rf"\*\*({'|'.join(SHARDS)})\*\*", prose)
-        if len(blocks) != 1 or not port or not shards:
-            raise ValueError(f"the section {name!r} needs one code block, and its port and its shards in bold")
-        found.append(Recipe(name, port[1].lower(), SHARDS[shards[1]], blocks[0]))
+        if len(blocks) != 1 or not port:
+            raise ValueError(f"the section {name!r} needs one code block, and its port in bold")
+        found.append(Recipe(name, port[1].lower(), blocks[0]))
     return found

@@ -1,9 +1,11 @@
-"""Runs the recipes of docs/clients.md as they are printed, on clusters of three nodes of $SLOTCAST_BINARY.
+"""Runs the recipes of docs/clients.md as they are printed, on clusters of $SLOTCAST_BINARY.
 
-Each runs at the port and with the shards that the page states, and its production form on one shard with TLS and a password.
+Each runs at the port that the page states, and its production form with TLS and a password. The gate has three nodes with three
+shards, like the trial. With --long there are also six nodes, of which each lacks half of the shards, and three with one shard.
 It must work before and after its node is killed, and lose nothing. Needs Node, Maven, Go and HAProxy.
 """
 
+import itertools
 import signal
 import tempfile
 from concurrent.futures import ThreadPoolExecutor
@@ -21,21 +23,27 @@ from on_slotcast import OnSlotcast
 
 
 class Layout(NamedTuple):
-    title: str
     shards: int
-    is_secure: bool = False
+    is_secure: bool
     server: str = "slotcast"
-    nodes: tuple[int, ...] = (1, 2, 3)
     event: str = "kill"
 
+    @property
+    def nodes(self):
+        return range(1, max(self.shards, 3) + 1)
 
-PRODUCTION = Layout("TLS and password", 1, is_secure=True)
+    def __str__(self):
+        return f"shards: {self.shards}" + ", TLS and password" * self.is_secure
+
+
+IN_GATE = [Layout(3, False), Layout(3, True)]
+LAYOUTS = [*IN_GATE, Layout(6, False), Layout(6, True), Layout(1, False)]
 DJANGO = "Django in production"
 WORKS = "works"
 GOES_ON = "goes on after its node is killed"
 RESTARTS = "restarts while that node is dead, and finds its data"
 OUTLASTS_SILENCE = "fails no request when its next node falls silent"
-OUTLASTS_THIRD = "fails no request when the third node is killed"
+OUTLASTS_THIRD = "fails no request when a third node is killed"
 
 
 def check(outcomes, applications, claim, step):
@@ -49,11 +57,11 @@ def check(outcomes, applications, claim, step):
 
 
 def lose_other_nodes(cluster, sites, outcomes):
-    """Takes Django through the loss of the two nodes that have not been killed yet."""
+    """Takes Django through the loss of two nodes that have not been killed yet."""
     cluster.start(VICTIM)
     cluster.wait_healthy()
     master = cluster.named_master(VICTIM)
-    frozen, killed = sorted(set(cluster.scenario.nodes) - {VICTIM}, key=lambda node: node != master)
+    frozen, killed, *_ = sorted(set(cluster.scenario.nodes) - {VICTIM}, key=lambda node: node != master)
     # A frozen node closes no connection, like a machine without power, so a request is in flight when the client gives it up.
     cluster.send(frozen, signal.SIGSTOP)
     sites = check(outcomes, sites, OUTLASTS_SILENCE, Application.use)
@@ -88,18 +96,19 @@ def run_on_cluster(recipes, layout, outcomes):
             lose_other_nodes(cluster, sites, outcomes)
 
 
+def claims(recipe, layout):
+    if not layout.is_secure:
+        return [WORKS, GOES_ON] if recipe.suits_trial else []
+    further = [OUTLASTS_SILENCE, OUTLASTS_THIRD] if recipe.name == DJANGO else []
+    return [WORKS, GOES_ON, RESTARTS, *further] if recipe.suits_production else []
+
+
 def cases():
-    for recipe in printed.recipes():
-        rows = []
-        if recipe.suits_trial:
-            rows += [(Layout(f"shards: {recipe.shards}", recipe.shards), claim) for claim in (WORKS, GOES_ON)]
-        if recipe.suits_production:
-            rows += [(PRODUCTION, claim) for claim in (WORKS, GOES_ON, RESTARTS)]
-        if recipe.name == DJANGO:
-            rows += [(PRODUCTION, claim) for claim in (OUTLASTS_SILENCE, OUTLASTS_THIRD)]
-        for layout, claim in rows:
-            group = pytest.mark.xdist_group("production" if layout.is_secure else "trial")
-            yield pytest.param(layout, recipe, claim, id=f"{recipe.name} ({layout.title}) {claim}", marks=group)
+    for layout, recipe in itertools.product(LAYOUTS, printed.recipes()):
+        marks = [pytest.mark.xdist_group("production" if layout.is_secure else "trial")]
+        marks += [] if layout in IN_GATE else [pytest.mark.long]
+        for claim in claims(recipe, layout):
+            yield pytest.param(layout, recipe, claim, id=f"{recipe.name} ({layout}) {claim}", marks=marks)
 
 
 @pytest.fixture(scope="module")

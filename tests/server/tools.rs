@@ -161,7 +161,7 @@ fn a_trial_cluster_comes_up_is_backed_up_and_goes_down() {
     assert!(code == Some(1) && said.contains("ended at its start") && said.contains("maxmemory"), "{said}");
     let (code, said) = cluster(&[&up[..], &["--metrics-port", &console]].concat());
     assert_eq!(code, Some(0), "{said}");
-    for words in ["3 shards suit cluster clients", "need one shard", " CLUSTER ARRANGE SHARDS 1\n"] {
+    for words in ["3 shards: job queues", "need a numbered database", "/1\n"] {
         assert!(said.contains(words), "no {words:?} in {said}");
     }
     let is_named =

@@ -1,4 +1,4 @@
-"""usage: NODE=host:port OTHER_NODE=host:port celery_loop.py    Celery with its broker at one node and its results at another.
+"""usage: NODE=host:port OTHER_NODE=host:port QUEUE_DATABASE=1 celery_loop.py    Celery with its broker at one node and its results at another.
 SENTINELS=host:port,... celery_loop.py sentinel    Both at the master that these name. As ../failover.py wants a loop."""
 
 import contextlib
@@ -28,7 +28,8 @@ if BY_SENTINEL:
     master = {"master_name": "mymaster", "sentinel_kwargs": {"retry": Retry(NoBackoff(), 0)}}
     app = Celery("loop", broker=broker, backend=backend, broker_transport_options=master, result_backend_transport_options=master)
 else:
-    app = Celery("loop", broker=f"redis://{os.environ['NODE']}/0", backend=f"redis://{os.environ['OTHER_NODE']}/1")
+    broker = f"redis://{os.environ['NODE']}/{os.environ['QUEUE_DATABASE']}"
+    app = Celery("loop", broker=broker, backend=f"redis://{os.environ['OTHER_NODE']}/1")
 app.conf.update(broker_connection_retry_on_startup=True, worker_hijack_root_logger=False)
 sent, runs = [], Counter()
 

@@ -8,7 +8,7 @@ from django.core.cache import caches
 from looping import loop
 
 BACKEND = "django.core.cache.backends.redis.RedisCache"
-LOCATIONS = {name: f"redis://{os.environ[name]}/4?socket_timeout=30" for name in ("NODE", "OTHER_NODE")}
+LOCATIONS = {name: f"redis://{os.environ[name]}/0?socket_timeout=30" for name in ("NODE", "OTHER_NODE")}
 settings.configure(CACHES={name: {"BACKEND": BACKEND, "LOCATION": location} for name, location in LOCATIONS.items()})
 writer, reader = caches["NODE"], caches["OTHER_NODE"]
 turns = []

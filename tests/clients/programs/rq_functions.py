@@ -5,6 +5,7 @@ import os
 from redis import Redis
 
 HOST, PORT = os.environ["NODE"].split(":")
+DATABASE = int(os.environ.get("QUEUE_DATABASE", "0"))
 
 
 def double(number):
@@ -12,6 +13,6 @@ def double(number):
 
 
 def fail_until(key, times):
-    if Redis(HOST, int(PORT)).incr(key) < times:
+    if Redis(HOST, int(PORT), DATABASE).incr(key) < times:
         raise ValueError("not yet")
     return "done"

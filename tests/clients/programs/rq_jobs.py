@@ -20,7 +20,8 @@ from rq_functions import double, fail_until
 from waiting import wait_until
 
 HOST, PORT = os.environ["NODE"].split(":")
-REDIS = Redis(HOST, int(PORT), socket_timeout=30)
+DATABASE = int(os.environ.get("QUEUE_DATABASE", "0"))
+REDIS = Redis(HOST, int(PORT), DATABASE, socket_timeout=30)
 OVER = (JobStatus.FINISHED, JobStatus.FAILED)
 
 
@@ -71,7 +72,7 @@ def keep_working():
 @contextmanager
 def running_worker():
     node = os.environ.get("OTHER_NODE", os.environ["NODE"])
-    words = ["worker", "--with-scheduler", "--quiet", "--url", f"redis://{node}", "high", "low"]
+    words = ["worker", "--with-scheduler", "--quiet", "--url", f"redis://{node}/{DATABASE}", "high", "low"]
     worker = subprocess.Popen([Path(sys.executable).with_name("rq"), *words], stdout=sys.stderr, start_new_session=True)
     try:
         yield

@@ -9,7 +9,8 @@ export function connect() {
   const [host, port] = (process.env.NODE ?? process.env.CLUSTER_NODE).split(":");
   const node = { host, port: Number(port) };
   const patient = { maxRetriesPerRequest: null };
-  return process.env.NODE ? new Redis({ ...node, ...patient }) : new Cluster([node], { redisOptions: patient });
+  const db = Number(process.env.QUEUE_DATABASE ?? 0);
+  return process.env.NODE ? new Redis({ ...node, ...patient, db }) : new Cluster([node], { redisOptions: patient });
 }
 
 const DEADLINE_MS = 30_000;

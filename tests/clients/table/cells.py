@@ -80,11 +80,12 @@ def whole_table():
 
 
 def many_nodes():
-    """The clients with caches of their own, at every port."""
+    """The clients with caches of their own, at every port. Through the kill also Spring Session, whose login renames keys across shards."""
     taken = [Cell(client, port, "manual") for client in CACHING for port in PORTS]
     # Under Sentinel, redis-py 8.2 takes a caching connection for one to another port than the master's, and closes it after each call.
     taken.remove(Cell("redis-py-cache", "sentinel", "manual"))
-    return {Scenario("slotcast", MANY_NODES, event): taken for event in ("kill", *PARTITIONS)}
+    plan = {Scenario("slotcast", MANY_NODES, "kill"): [*taken, Cell("spring", "standalone", "manual")]}
+    return plan | {Scenario("slotcast", MANY_NODES, event): taken for event in PARTITIONS}
 
 
 def gate():

@@ -18,7 +18,7 @@ use crate::follow::source::SentinelOptions;
 const CLUSTER_NOTES: &str = "\
 Examples:
   slotcast cluster up              Start three nodes with three shards
-  slotcast cluster up --shards 1   The same with one shard, for programs written for a single Redis
+  slotcast cluster up --shards 1   The same with one shard, which holds all keys
   slotcast cluster kill 1          Crash node 1; `restart 1` brings it back
   slotcast cluster down            Stop the nodes and keep their data
 

@@ -67,23 +67,18 @@ pub fn status(nodes: &[Node], probe: &Probe) -> u8 {
     health.exit_code()
 }
 
-/// Says whom the number of shards suits.
+/// Says what the number of shards means for plain clients.
 fn explain_layout(node: &Node, probe: &Probe) {
     let info = probe.ask(node, &["CLUSTER", "INFO"]);
     let Some(shards) = info.ok().and_then(|info| field(&info, "cluster_shards")) else { return };
     let Some(port) = probe.setting(node, "standalone-port") else { return };
     if shards == "1" {
         return say(
-            "1 shard: plain clients can use any keys together, and SELECT. All keys must fit into one node.",
+            "1 shard: plain clients can use any keys together, in any database. All keys must fit into one node.",
         );
     }
     say(format_args!(
-        "{shards} shards suit cluster clients, and plain ones that use one key at a time in database 0."
+        "{shards} shards: job queues (Celery, RQ, BullMQ) and scripts over any keys need a numbered database, which must fit into one node."
     ));
-    say(
-        "MULTI over any keys (redis-py's pipeline(), Django, Celery, RQ, BullMQ) and SELECT (a URL ending in /1) need one shard.",
-    );
-    say(format_args!(
-        "to merge them and keep the keys:           redis-cli -p {port} CLUSTER ARRANGE SHARDS 1"
-    ));
+    say(format_args!("for those, connect to:                     redis://127.0.0.1:{port}/1"));
 }

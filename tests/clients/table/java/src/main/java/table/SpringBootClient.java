@@ -117,6 +117,9 @@ class SpringBootClient implements Client {
 
   private boolean logIn(String user) {
     var session = sessions.createSession();
+    sessions.save(session);
+    // As Spring Security does against session fixation. It renames two keys.
+    session.changeSessionId();
     session.setAttribute(USER, user);
     sessions.save(session);
     boolean isIndexed = sessions.findByPrincipalName(user).containsKey(session.getId());
