@@ -36,10 +36,8 @@ def leaders_in(network: str) -> str:
 README = [
     Check("kill 1", "the node is dead", "if redis-cli -p 7101 ping; then false; fi"),
     Check("restart 1", "the key is stored", has_key("-p 7003")),
-    Check("scripts/cluster up", "the remedy for several shards is named", printed("redis-cli -p 7101 CLUSTER ARRANGE SHARDS 1")),
-    Check("arrange shards 1", "the standalone port accepts it", printed("^OK$")),
-    Check("arrange shards 1", "the shards are merged", eventually(has_field("-p 7002", "cluster_shards:1"))),
-    Check("arrange shards 1", "there are further databases", prints("redis-cli -p 7102 select 1", "OK")),
+    Check("scripts/cluster up", "the database for queues is named", printed("redis://127.0.0.1:7101/1")),
+    Check("restart 1", "that address takes a queue's commands", "redis-cli -e -u redis://127.0.0.1:7101/1 lmove a b left right"),
     Check("cluster clean", "clean removes the data", "test ! -e data"),
 ]
 

@@ -134,7 +134,7 @@ def compose(network: Network) -> None:
     environment = os.environ | {"SLOTCAST_PASSWORD": "secret"}
     for service in json.loads(run(*COMPOSE, env=environment | settings_for_queues()))["services"].values():
         flags = " ".join(service["command"])
-        expect("--cluster-shards 1 " in flags and flags.endswith("policy noeviction"), f"the advice for queues keeps their jobs: {flags}")
+        expect(flags.endswith("policy noeviction"), f"the advice for queues keeps their jobs: {flags}")
     services = json.loads(run(*COMPOSE, env=environment))["services"]
     containers, commands = {}, {}
     for name, service in services.items():

@@ -11,9 +11,8 @@ image:
 # Pods. A lower number is refused until the last pods have left the cluster (CLUSTER FORGET).
 nodes: 3
 # These two count only when the cluster forms; CLUSTER ARRANGE changes them later.
-# 0: one shard per node. For cluster clients, and for caches that use one key at a time or outgrow one pod.
-# 1: for programs written for a single Redis, which use any keys together or SELECT: redis-py's pipeline(), Django's set_many,
-#    Celery, RQ, BullMQ, a URL that ends in /1. On a running cluster, also send CLUSTER ARRANGE SHARDS 1, which keeps the keys.
+# 0: one shard per node. Job queues and scripts over any keys then need a numbered database (a URL that ends in /1).
+# 1: those work in database 0 too, and all keys must fit into one pod. On a running cluster, also send CLUSTER ARRANGE SHARDS 1.
 shards: 0
 # Nodes that hold a replica of each shard. With 1, a pod that has lost its volume stays unready, and its slots unserved, until you
 # send the CLUSTER ABANDON that CLUSTER HEALTH names.

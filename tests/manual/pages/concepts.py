@@ -1,12 +1,10 @@
-"""docs/concepts.md: a running cluster is merged into one shard."""
+"""docs/concepts.md: what database 0 and a numbered one take on three shards."""
 
-from checks import Check, eventually, has_field, has_key, prints
-
-AWAIT_MERGE = "\n".join(eventually(has_field(f"-p {port}", "cluster_shards:1")) for port in (7001, 7002, 7003))
+from checks import Check, has_field, has_key, prints
 
 CHECKS = [
-    Check("arrange shards 1", "the shards are merged", AWAIT_MERGE),
-    Check("cluster_shards:1", "the key has survived", has_key("-p 7103", "b", "1")),
-    Check("cluster_shards:1", "there are further databases", prints("redis-cli -p 7102 select 1", "OK")),
-    Check("cluster_shards:1", "the Sentinel port is the table's", prints("redis-cli -p 7201 role | sed -n 1p", "sentinel")),
+    Check("rename a b", "there are three shards", has_field("-p 7001", "cluster_shards:3")),
+    Check("rename a b", "cluster clients find the renamed key", has_key("-p 7003", "b", "1")),
+    Check("rename a b", "every node has the numbered database", prints("redis-cli -p 7102 -n 1 lindex active 0", "job")),
+    Check("rename a b", "the Sentinel port is the table's", prints("redis-cli -p 7201 role | sed -n 1p", "sentinel")),
 ]

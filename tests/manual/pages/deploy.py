@@ -36,7 +36,7 @@ CHECKS = [
     Check("export REDISCLI_AUTH", "the cluster forms", AWAIT_HEALTH),
     Check("set hello", "the log names a peer", eventually(f"grep ') answers' {JOURNAL}")),
     Check("set hello", "peers are named by their TLS ports", f"grep ':7000) answers' {JOURNAL}"),
-    Check("set hello", "there is one shard", prints(f"{CLI} select 1", "OK")),
+    Check("set hello", "there are numbered databases", prints(f"{CLI} select 1", "OK")),
     Check("set hello", "the password is needed", f"grep -q NOAUTH <(env -u REDISCLI_AUTH {CLI} get hello 2>&1)"),
     Check(
         "set hello",
