@@ -135,6 +135,24 @@ def test_back_from_one_shard_over_old_keys() -> None:
     assert [target.call("GET", "other", db=2), target.call("DBSIZE", db=7), target.call("FUNCTION", "LIST")] == ["2", 0, []]
 
 
+def test_numbered_databases_go_into_several_shards_and_back() -> None:
+    source, cluster, back = Redis(), SlotcastCluster(nodes=4, shards=4), Redis()
+    keys = ("a", "b", "c")
+    source.pipeline([("SET", key, 0) for key in keys], db=1)
+    tool = following(source, cluster)
+    source.pipeline([("MOVE", "a", 0), ("MOVE", "c", 2)], db=1)
+    finish(source, cluster, tool)
+    tool = following(cluster, back)
+    for key in keys:
+        cluster.call("INCR", key, db=1)
+        cluster.call("INCR", key, db=3)
+    tool.wait_until("the changes arrive", lambda: [back.call("MGET", *keys, db=db) for db in (1, 3)] == [["1"] * 3] * 2)
+    cluster.call("DEL", "a", db=1)
+    cluster.call("FLUSHDB", db=3)
+    finish(cluster, back, tool)
+    assert [back.call("MGET", *keys, db=db) for db in (1, 2, 3)] == [[None, "1", "1"], [None, None, "0"], [None] * 3]
+
+
 def test_back_with_expiring_fields_and_large_values() -> None:
     source = Slotcast()
     source.call("HSET", "small", "a", 1, "b", 2)

@@ -2,7 +2,9 @@
 
 import re
 
-from harness import HOST, Redis, RedisCluster, Server, Slotcast, SlotcastCluster, caught_up, follow, slotcast
+import pytest
+
+from harness import HOST, Redis, RedisCluster, Server, Slotcast, SlotcastCluster, caught_up, follow, new_port, slotcast
 from proxy import mock
 from remedies import cluster_of_one
 from resp import encode
@@ -113,13 +115,25 @@ def test_a_short_backlog_is_given_in_seconds() -> None:
     assert "16.00 KiB, and lasts less than 1 s" in said
 
 
-def test_several_shards_take_one_database_and_no_writes_across_them() -> None:
+def test_several_shards_take_no_writes_across_them() -> None:
     source, target = Redis(), SlotcastCluster()
     source.pipeline([("RPUSH", "a", 1, 2), ("RPOPLPUSH", "a", "b"), ("RENAME", "b", "c"), ("MSET", "d", 1, "e", 1)])
     follow(source, target, "--check").ends(0, "warning: the source has run RENAME, RPOPLPUSH,", "cluster-shards 1")
-    source.call("SET", "a", 1, db=2)
     target.call("SET", "a", 1)
-    follow(source, f"{HOST}:{target.standalone_ports[0]}").ends(1, "database 2, and a target with 3 shards", "not empty (keys: 1)")
+    target.call("SET", "a", 1, db=2)
+    follow(source, f"{HOST}:{target.standalone_ports[0]}").ends(1, "not empty (keys: 2)")
+
+
+def test_several_shards_of_version_7_take_one_database(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("SLOTCAST_VERSION", "7")
+    source, target = Redis(), cluster_of_one("--cluster-shards", 3, "--standalone-port", new_port())
+    monkeypatch.delenv("SLOTCAST_VERSION")
+    tool = follow(source, target)
+    tool.wait_for("following")
+    source.call("SET", "a", 1, db=2)
+    tool.ends(1, "SET a", "database 2", "complete the target's upgrade")
+    follow(source, target, "--abort").ends(0)
+    follow(source, target).ends(1, "database 2, and the target has only database 0", "complete the target's upgrade")
 
 
 def test_a_cluster_needs_a_standalone_port_for_other_databases() -> None:

@@ -3,6 +3,7 @@
 import random
 import time
 
+from contents import assert_same
 from details import Exact, assert_same_details, details, dump, pairs
 from harness import Process, Redis, RedisCluster, Side, Slotcast, SlotcastCluster, caught_up, follow, new_port, slotcast, wait
 from resp import ReplyError
@@ -128,15 +129,33 @@ def test_commands_over_several_shards() -> None:
     assert_libraries(target, library("one", 1))
 
 
+def test_several_shards_take_numbered_databases() -> None:
+    source, target = Redis(), SlotcastCluster()
+    send(source, "MSET a 1 b 1 c 1; RPUSH list 1 2 3", db=1)
+    tool = following(source, target)
+    send(source, "RENAME a d; LMOVE list jobs LEFT LEFT; SORT list BY w* STORE sorted; COPY c a DB 2; MOVE c 3; SWAPDB 1 4", db=1)
+    # The slot of `b` is in the first shard, which has the numbered databases too.
+    send(source, "MSET a 0 b 0 c 0; MOVE b 2; SWAPDB 2 1")
+    source.pipeline(request.split() for request in "MULTI; INCR a; SELECT 1; INCR a; SELECT 3; FLUSHDB; EXEC".split(";"))
+    source.call("SET", "long", "x" * 3_000_000, db=2)
+    for last in ("PING", "FLUSHDB", "FLUSHALL"):
+        source.call(last)
+        caught_up(source, target, tool)
+        for db in range(5):
+            assert_same(source, target, db=db)
+        if last == "PING":
+            follow(source, target, "--verify").ends(0, " 0 different, 0 not compared")
+
+
 def test_what_cannot_be_applied_stops_the_import() -> None:
     source, target = Redis("redis8"), SlotcastCluster()
     for db, requests, *texts in [
         (0, "SET a 1; RENAME a b", "RENAME a", "key b", "SHARDS 1"),
         (0, "RPUSH a 1; SORT a BY w* STORE a", "SORT a", "SHARDS 1"),
-        (0, "SET a 1; MOVE a 2", "MOVE a", "database 2"),
+        (0, "SET a 1; MOVE a 2", "MOVE a", "database 2", "--by-scan"),
         (0, "SET a 1; COPY a a DB 2", "COPY a", "database 2"),
         (0, "SWAPDB 0 1", "SWAPDB", "database 1"),
-        (5, "SET a 1", "SET a", "database 5"),
+        (5, "SET a 1; MOVE a 0", "MOVE a", "database 0"),
         (0, "ARSET a 0 1", "ARSET a", "no such command", "--abort"),
     ]:
         tool = following(source, target)
@@ -183,9 +202,12 @@ def test_masters_flush_their_own_slots_and_share_functions() -> None:
     third.call("SET", "a", 1, db=1)
     send(first, "SET b 1; FLUSHDB", db=1)
     third.call("FLUSHDB")
-    caught_up(source, single, tools[single])
-    assert_same_details(source, single)
-    assert list(details(single, 1)) == [b"a"]
+    second.call("SET", "c", 1, db=1)
+    second.call("FLUSHALL")
+    for target, tool in tools.items():
+        caught_up(source, target, tool)
+        assert_same_details(source, target)
+        assert target.call("KEYS", "*", db=1) == ["a"]
     third.call("RESTORE-ASKING", "{a}moved", 0, dump(first, "DUMP", first.call("RANDOMKEY")))
     tools[single].ends(1, "RESTORE-ASKING {a}moved", "resharding")
 

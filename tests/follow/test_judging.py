@@ -52,25 +52,33 @@ def test_refusals_count_once_and_their_remedies_work() -> None:
     source = Redis("redis8")
     target = SlotcastCluster(*SHORT_REQUESTS)
     plain = target.standalone_ports[0]
-    application = requests("MULTI; INCR a; INCR b; EXEC; MSETEX 2 c 1 d 1 KEEPTTL; DEL seen; SETBIT seen 20000000 1; SETBIT seen 1 1")
+    # `b` and `f` have different slots in the first shard, so the import takes the move.
+    application = [
+        ("EVAL", "redis.call('incr', KEYS[1]) redis.call('incr', KEYS[2])", 2, "a", "c"),
+        *requests("RPUSH b 1; LMOVE b f LEFT LEFT; DEL seen; SETBIT seen 20000000 1; SETBIT seen 1 1"),
+    ]
+    mixed = requests("MULTI; INCR n; SELECT 2; INCR n; SELECT 0; EXEC")
     tool = following(source, target)
-    source.pipeline(application)
-    tool.wait_for("transactions and scripts over several slots, with CROSSSLOT: 1 so far, such as INCR a with INCR b")
+    source.pipeline([*application, *mixed])
+    tool.wait_for("these writes are theirs or a transaction's: 1 so far, such as INCR a with INCR c")
     source.pipeline([*application] * 20)
     tool.kill()
     source.pipeline(application)
     fence(source)
-    counts = [f"22 so far, such as {example}." for example in ("INCR a with INCR b", "MSETEX c", "SETBIT seen")]
-    said = follow(source, target, "--finish", "--strict").ends(1, *counts, "The import stays open")
+    counts = [f"22 so far, such as {example}." for example in ("INCR a with INCR c", "LMOVE b", "SETBIT seen")]
+    said = follow(source, target, "--finish", "--strict").ends(1, *counts, "with another: 1 so far", "The import stays open")
     assert "READONLY" in errors(plain, requests("SET a 1"))[0]
     for node in target.nodes:
         node.call(*advised(said, "CONFIG SET proto"))
     said = finish(source, target)
     assert [count in said for count in counts] == [True, True, False], said
     assert [error.split()[0] for error in errors(plain, application)] == ["CROSSSLOT"] * 2
-    assert not errors(plain, requests("MULTI; INCR {t}a; INCR {t}b; EXEC; MSETEX 2 {t}c 1 {t}d 1 KEEPTTL"))
+    assert errors(plain, mixed)
+    assert not errors(plain, requests("RPUSH {t}b 1; LMOVE {t}b {t}f LEFT LEFT"))
+    assert "a numbered database" in said
+    assert not errors(plain, [("SELECT", 1), *application])
     target.call(*advised(said, "CLUSTER"))
-    wait("the application works", lambda: not errors(plain, application))
+    wait("the application works", lambda: not errors(plain, [*application, *mixed]))
 
 
 def assert_no_false_alarm(kind: str) -> None:
@@ -89,12 +97,16 @@ def assert_no_false_alarm(kind: str) -> None:
         wait("the worker waits", lambda: source.info("clients")["blocked_clients"] == "1")
         source.call("RPUSH", "{q}a", 1)
     transaction = requests("MULTI; INCR {t}a; PUBLISH news 1; EXPIRE {t}a 100; SET {t}b 1; EXEC")
+    # The import repeats a RENAME only within a shard, as from `b` to `f`.
+    spread = requests("MULTI; INCR x; INCR y; DEL a c; SET b 1; RENAME b f; EXEC; RENAME f b; MSETNX m 1 n 1; SADD s 1; SMOVE s t 1")
+    numbered = requests("SELECT 1; RPUSH a 1; MULTI; RPOPLPUSH a b; MOVE b 2; EXEC")
+    assert not errors(source.port, [*spread, *numbered])
     source.call("CONFIG", "SET", "repl-backlog-size", "16kb", "maxmemory-policy", "allkeys-random")
     source.call("CONFIG", "SET", "maxmemory", int(source.info("memory")["used_memory"]) + 1_000_000)
     assert not errors(source.port, [request for n in range(150) for request in [("SETRANGE", n, 20_000, 1), *transaction]])
     assert int(source.info("stats")["evicted_keys"]) > 0
     assert REFUSAL not in finish(source, target, "--strict") + tool.ends(0)
-    assert not errors(target.standalone_ports[0], [*requests(application), *transaction])
+    assert not errors(target.standalone_ports[0], [*requests(application), *transaction, *spread, *numbered])
 
 
 def test_expiries_and_evictions_raise_no_alarm() -> None:
@@ -172,10 +184,7 @@ def test_a_cluster_gets_a_standalone_port() -> None:
         tool.wait_for("such as MSET a. Restart its nodes one by one with a standalone-port")
         tool.wait_for("databases other than 0: 1 so far")
         restart_each(target, target.standalone_ports)
-        if shards == 1:
-            finish(source, target, "--strict")
-        else:
-            target.call(*advised(finish(source, target), "CLUSTER"))
+        finish(source, target, "--strict")
         wait("the application works", lambda port=target.standalone_ports[0], sent=application: not errors(port, sent))
         for node in target.nodes:
             node.kill()

@@ -140,7 +140,7 @@ def test_a_cluster_is_filled_at_its_standalone_port() -> None:
     path = saved(source)
     flag = taken(r"say (\S+) HOST:PORT as well", start("--load", path, "--cluster-enabled", "yes").ends(1))
     slotcast("--load", path, flag, f"{target.url}/2").ends(1, "the URL can name none")
-    slotcast("--load", path, flag, target.url).ends(1, "with one shard at a standalone-port: name that port")
+    slotcast("--load", path, flag, target.url).ends(1, "only at a standalone-port: name that port")
     restart_with(target, "--standalone-port", port)
     wait_serving(target)
     slotcast("--load", path, "--cluster-enabled", "yes", flag, f"{HOST}:{port}").ends(0)

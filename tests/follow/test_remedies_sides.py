@@ -52,12 +52,13 @@ def test_the_target_gets_the_sources_databases() -> None:
 
 
 @pytest.mark.long
-def test_one_shard_takes_what_several_cannot() -> None:
+def test_a_scan_or_one_shard_takes_writes_across_shards() -> None:
     source = filled(Redis())
-    source.pipeline([("SET", "a", 1), ("RENAME", "a", "b")], db=2)
-    said = follow(source, cluster_of_one("--cluster-shards", 3)).ends(1, "has run RENAME", "only database 0; import into a single node")
-    move(source, Slotcast())
-    move(source, cluster_of_one("--cluster-shards", taken(r"`cluster-shards (\d+)` and a standalone-port", said), "--standalone-port", new_port()))
+    source.pipeline([("SET", "a", 1), ("RENAME", "a", "b")])
+    target = cluster_of_one("--cluster-shards", 3)
+    said = follow(source, target, "--check").ends(0, "has run RENAME")
+    move(source, target, taken(r"hash tag, add (\S+),", said))
+    move(source, cluster_of_one("--cluster-shards", taken(r"`cluster-shards (\d+)`", said)))
 
 
 @pytest.mark.long

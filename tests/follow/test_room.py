@@ -55,6 +55,8 @@ def test_six_nodes_have_room_for_twice_the_keys_at_either_port() -> None:
     target = SlotcastCluster(*limits(2, "noeviction"), shards=6, nodes=6)
     for url in (target.url, f"redis://127.0.0.1:{target.standalone_ports[0]}"):
         follow(source, url, "--check").ends(0, "which has room for")
+    source.call("SWAPDB", 0, 1)
+    follow(source, target, "--check").ends(1, "which has room for", "maxmemory")
 
 
 def test_a_warning_names_the_size() -> None:

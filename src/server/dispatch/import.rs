@@ -35,8 +35,8 @@ pub fn route_import<'a>(
 
 /// How many databases a batch can name, at any port.
 pub fn importable_databases(turn: &Turn<'_>) -> u32 {
-    let is_undivided = turn.view.as_ref().is_none_or(|view| view.topology.undivided().is_some());
-    if is_undivided { turn.server.context.config.startup.databases } else { 1 }
+    let has_numbered = turn.view.as_ref().is_none_or(|view| view.topology.whole(1).is_some());
+    if has_numbered { turn.server.context.config.startup.databases } else { 1 }
 }
 
 /// A full shard still takes batches that only remove keys or move a position. Without them no import could finish there.
@@ -68,10 +68,15 @@ fn check_topology(turn: &Turn<'_>, action: &Action<'_>, slot: u16) -> Outcome {
                 "TRYAGAIN Slots are moving: begin the import when they have arrived",
             ))
         }
-        // One that does not parse breaks the import at apply.
-        Action::Apply(_, advance) if topology.undivided().is_none() => Batch::parse(&advance.requests(), 1)
-            .map_or(Ok(()), |batch| batch.check_slots(|slot| topology.slots.owner(slot) == owner))
-            .map_err(|why| CommandError(format!("ERR {why}").into())),
+        Action::Apply(_, advance) if topology.undivided().is_none() => {
+            let requests = advance.requests();
+            // One that does not parse breaks the import at apply.
+            let Ok(batch) = Batch::parse(&requests, importable_databases(turn)) else { return Ok(()) };
+            batch
+                .check_databases(topology.whole(1) == owner)
+                .and_then(|()| batch.check_slots(|slot| topology.slots.owner(slot) == owner))
+                .map_err(|why| CommandError(format!("ERR {why}").into()))
+        }
         _ => Ok(()),
     }
 }

@@ -47,6 +47,25 @@ fn positions_outlast_a_failover_and_a_restart_from_snapshots() {
 }
 
 #[test]
+fn only_the_first_of_several_shards_imports_numbered_databases() {
+    let cluster = start("import-numbered", &["--durability", "memory"]);
+    cluster.is_led_at_home();
+    cluster.ask(&["DEL", "probe"]);
+    let mut importer = Importer::at(cluster.ports[0] + OFFSET);
+    importer.says("IMPORT SHARDS 1; IMPORT SHARDS x; IMPORT SHARDS 1 2", "[[0 5461]]; -ERR; -ERR");
+    // The connection's own database does not decide where a batch goes.
+    importer.says("SELECT 1; IMPORT BEGIN 0 one; IMPORT BEGIN 16383 one", "OK; OK; OK");
+    importer.applies(1, "SET b 0; SELECT 1; MSET a 1 c 1; RENAME c foo; SWAPDB 1 2");
+    for foreign in ["SWAPDB 0 2", "SELECT 2; MOVE a 0"] {
+        assert_eq!(importer.apply(2, foreign), "-ERR", "{foreign}");
+    }
+    let batch = "*2\r\n$6\r\nSELECT\r\n$1\r\n1\r\n*2\r\n$4\r\nINCR\r\n$1\r\na\r\n";
+    importer.says(&format!("IMPORT APPLY 16383 one s  1 copying 0 0 0 {batch}"), "-ERR");
+    importer.says("INCR a; IMPORT END 0 one; IMPORT END 16383 one", "-READONLY; OK; OK");
+    importer.says("DBSIZE; SELECT 2; MGET a foo; SELECT 0; GET b", "0; OK; [1 1]; OK; 0");
+}
+
+#[test]
 fn no_import_begins_before_all_nodes_are_upgraded() {
     let cluster = Cluster::of_version(Some(5), 1, "import-old", &["--durability", "memory"]);
     cluster.ask(&["DEL", "probe"]);

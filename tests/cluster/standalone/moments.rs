@@ -48,7 +48,7 @@ fn without_a_disk_a_stalled_backup_is_broken_off_and_writes_go_on() {
 }
 
 #[test]
-fn a_standalone_port_sends_each_slot_once_while_slots_move() {
+fn a_standalone_port_sends_each_slot_and_database_once_while_slots_move() {
     let cluster = start("moments-shards", &[]);
     cluster.is_led_at_home();
     let (port, from) = (cluster.ports[0] + OFFSET, leader(&cluster, "b"));
@@ -56,14 +56,21 @@ fn a_standalone_port_sends_each_slot_once_while_slots_move() {
     load_library(&mut connect(port));
     // More than sockets hold in each shard, so that the later ones are cut after the move.
     all(&mut connect(port), (0..360).map(|n| format!("SETRANGE key:{n} 100000 x")));
+    all(&mut connect(port), ["SELECT 1", "MSET a 1 b 1 c 1"]);
     let (download, to) = (Download::begin(port), cluster.ports[(from + 1) % 3]);
     let id = ask(to, &["CLUSTER", "MYID"]).unwrap();
     let words = ["CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", "3000", "3300", "NODE", &id];
     assert_eq!(ask(cluster.ports[from], &words).unwrap(), "+OK");
     let during = Download::begin(port).finish();
     cluster.eventually("the slots arrive", || ask(to, &["EXISTS", "b"]).unwrap() == ":0");
+    // These come to the first shard after its cut, so the download asks that shard twice.
+    let id = ask(cluster.ports[from], &["CLUSTER", "MYID"]).unwrap();
+    let last = cluster.ports[leader(&cluster, "a")];
+    let words = ["CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", "15400", "15500", "NODE", &id];
+    cluster.eventually("the next move begins", || ask(last, &words).unwrap() == "+OK");
+    cluster.eventually("the slots arrive", || ask(cluster.ports[from], &["EXISTS", "a"]).unwrap() == ":0");
     for contents in [during.unwrap(), download.finish().unwrap()] {
-        assert_eq!((contents.keys.len(), contents.libraries), (360, 1));
+        assert_eq!((contents.keys.len(), contents.libraries), (363, 1));
     }
 }
 

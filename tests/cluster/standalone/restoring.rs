@@ -1,14 +1,14 @@
-//! `slotcast backup` and `restore` at every port of a cluster with one shard.
+//! `slotcast backup` and `restore` at every port of a cluster.
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::thread;
 
-use slotcast_testkit::node::succeeds;
+use slotcast_testkit::node::{Node, run_with, succeeds};
 use slotcast_testkit::ports::next_port;
 
 use super::{OFFSET, Plain, leader, start};
 use crate::large::elections;
-use crate::nodes::{Cluster, is_arranged};
+use crate::nodes::{Cluster, ask, is_arranged};
 
 const ONE_SHARD: &[&str] = &["--cluster-shards", "1"];
 
@@ -47,6 +47,51 @@ fn all_databases_go_through_every_port_of_a_node_without_a_replica() {
     for request in ["INFO", "INFO keyspace", "MULTI; INFO keyspace; EXEC"] {
         cluster.eventually(request, || Plain::at(&cluster, relay).ask(request).contains(counts));
     }
+}
+
+#[test]
+fn numbered_databases_of_several_shards_are_kept_whole_also_by_a_shard_without_slots() {
+    let mut cluster = start("restore-shards", &[]);
+    cluster.is_led_at_home();
+    // The slots of `b`, `c` and `a` are in the first, the second and the third shard.
+    let [first, second] = ["b", "c"].map(|key| leader(&cluster, key));
+    let mut client = Plain::at(&cluster, second);
+    client.says("FLUSHALL", "OK");
+    client.says("MSET a 0 b 0 c 0; SELECT 1; MSET a 1 b 1 c 1; SELECT 9; SET a 9", "OK; OK; OK; OK; OK");
+    let port = cluster.ports[second];
+    let said = succeeds(&["status", &url(port)]);
+    let line = format!("database 1: 3 keys, all in the shard that {} leads", url(cluster.ports[first]));
+    assert!(said.contains(&line), "{said}");
+    let mut is_restored = |words: &[&str]| {
+        client.says("FLUSHALL", "OK");
+        succeeds(words);
+        let reads = "SELECT 0; MGET a b c; SELECT 1; MGET a b c; SELECT 9; MGET a b c";
+        client.says(reads, "OK; [0 0 0]; OK; [1 1 1]; OK; [9 (nil) (nil)]");
+    };
+    for (number, port) in [port, port + OFFSET, port, port + OFFSET].into_iter().enumerate() {
+        if number == 2 {
+            let id = ask(port, &["CLUSTER", "MYID"]).unwrap();
+            let words = ["CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", "0", "5461", "NODE", &id];
+            assert_eq!(ask(cluster.ports[first], &words).unwrap(), "+OK");
+            cluster.eventually("the first shard has no slots", || {
+                Plain::at(&cluster, second).ask("IMPORT SHARDS 1") == "[[]]"
+            });
+        }
+        let dir = folder(&cluster, number);
+        let said = succeeds(&["backup", &url(port), &dir]);
+        assert!(said.starts_with("7 keys"), "{number}: {said}");
+        is_restored(&["restore", &dir, &url(port)]);
+    }
+    let (code, said) =
+        run_with(|command| command, &["follow", &url(port), &url(Node::start(&[]).port), "--verify"]);
+    assert!(code == Some(1) && said.contains("database 1 is on a shard without slots"), "{said}");
+    cluster.has_equal_copies();
+    cluster.stop(first);
+    let dir = cluster.dir.join(first.to_string());
+    assert!(succeeds(&["--salvage", dir.to_str().unwrap()]).contains("\n7 keys are in"));
+    cluster.run(first);
+    cluster.serves();
+    is_restored(&["--load", dir.join("salvaged.rdb").to_str().unwrap(), "--to", &url(port)]);
 }
 
 #[test]

@@ -154,9 +154,18 @@ impl Cut {
         self
     }
 
-    /// Adds the `wanted` slots of all databases of a shard, as they are now. To be called between two of its changes.
+    /// Adds the `wanted` slots of a shard's database 0 and all of its other databases, which slots do not divide. To be called
+    /// between two of its changes.
     pub fn add(&mut self, first: &Arc<Keyspace>, wanted: impl Fn(u16) -> bool) {
-        first.databases().for_each(|keyspace| self.add_database(first, keyspace.number, &wanted));
+        self.add_slots(first, wanted);
+        for keyspace in first.databases().filter(|keyspace| keyspace.number > 0) {
+            self.add_database(first, keyspace.number, |_| true);
+        }
+    }
+
+    /// The same without the other databases.
+    pub fn add_slots(&mut self, first: &Arc<Keyspace>, wanted: impl Fn(u16) -> bool) {
+        self.add_database(first, 0, wanted);
     }
 
     fn add_database(&mut self, first: &Arc<Keyspace>, number: u32, wanted: impl Fn(u16) -> bool) {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use slotcast_command::error::CommandError;
 use slotcast_command::import::FLAGS;
+use slotcast_command::keys::databases::database;
 use slotcast_wire::args::Args;
 use slotcast_wire::reply::Reply;
 use slotcast_wire::slot::SLOTS;
@@ -15,16 +16,21 @@ use crate::verdict::Verdict;
 
 #[rustfmt::skip] // a row reads as a row
 pub const ROWS: &[Row] = &[Row::container("import", &[
-    Row::new("shards", 2, shards).flags(FLAGS)
-        .docs("server", "7.0.0", "O(N) where N is the number of slots", "Returns the slot ranges of each shard."),
+    Row::new("shards", -2, shards).flags(FLAGS)
+        .docs("server", "7.0.0", "O(N) where N is the number of slots", "Returns the slot ranges of each shard that holds keys of a database."),
 ]).docs("server", "7.0.0", "Depends on subcommand.", "A container for the commands of a live import.")];
 
 fn shards(
     _: &mut Session,
     context: &Context,
-    _: Args<'_>,
+    args: Args<'_>,
     reply: &mut Reply<'_>,
 ) -> Result<Verdict, CommandError> {
+    let database = match args.len() {
+        2 => 0,
+        3 => database(args.at(2), u32::MAX)?,
+        _ => return Err(CommandError::SYNTAX),
+    };
     let shards = match context.view() {
         None => vec![vec![0, SLOTS as u16 - 1]],
         Some(view) if view.topology.slots.assigned() < SLOTS => {
@@ -35,7 +41,12 @@ fn shards(
             for range in view.topology.slots.ranges() {
                 shards.entry(range.shard).or_default().extend([range.first, range.last]);
             }
-            shards.into_values().collect()
+            if database == 0 {
+                shards.into_values().collect()
+            } else {
+                let holder = view.topology.whole(database);
+                Vec::from_iter(holder.map(|holder| shards.remove(&holder).unwrap_or_default()))
+            }
         }
     };
     reply.array(shards.len());

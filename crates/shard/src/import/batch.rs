@@ -60,10 +60,14 @@ pub struct Batch<'a> {
     /// How many databases can be named.
     count: u32,
     selected: u32,
+    /// In an entry from before [`version::WHOLE_DATABASES`], a slot is owned in all databases or in none.
+    divides_all: bool,
     /// The slots of the keys, for each database that a request names.
     slots: BTreeMap<u32, Slots>,
     /// A request may come to any key of any database.
     needs_everything: bool,
+    /// A request exchanges database 0 with another.
+    swaps_slots: bool,
     directives: Directives,
 }
 
@@ -75,7 +79,8 @@ impl<'a> Batch<'a> {
 
     /// The same in a log entry of this version. An older leader logs any batch, and all replicas have to refuse what it refuses.
     pub(super) fn parse_by(rules: u16, mut bytes: &'a [u8], count: u32) -> Result<Self, String> {
-        let (mut batch, mut parser) = (Self { count, ..Self::default() }, RequestParser::default());
+        let mut batch = Self { count, divides_all: rules < version::WHOLE_DATABASES, ..Self::default() };
+        let mut parser = RequestParser::default();
         while !bytes.is_empty() {
             let mut request = Request::default();
             let length = match parser.parse(bytes, &Limits::TRUSTED, &mut request) {
@@ -124,6 +129,10 @@ impl<'a> Batch<'a> {
             _ => return Err(CommandError::text("ERR only plain writes can be imported")),
         };
         let needs = needs(command, args).map_err(|_| refusal(command, args))?;
+        if command.name == "swapdb" {
+            self.swaps_slots |=
+                matches!(others.as_deref(), Some(&[one, other]) if (one == 0) != (other == 0));
+        }
         self.need(self.selected, &needs);
         others.into_iter().flatten().for_each(|number| self.need(number, &needs));
         Ok(Some(command))
@@ -144,9 +153,23 @@ impl<'a> Batch<'a> {
         writes.chain(self.directives.are_used.then_some(version::IMPORT_DIRECTIVES)).max().unwrap_or(0)
     }
 
-    /// Whether the shard `owns` the slots of all keys. An error names one that it does not.
+    /// For one of several shards: whether the batch leaves every database where it lives.
+    pub fn check_databases(&self, holds_numbered: bool) -> Result<(), String> {
+        match self.slots.keys().next_back() {
+            Some(number @ 1..) if !holds_numbered => {
+                Err(format!("a batch uses database {number}, which belongs to another shard"))
+            }
+            _ if self.swaps_slots => {
+                Err("a batch swaps database 0, which is divided among several shards".into())
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Whether the shard `owns` the slots of all keys in database 0. An error names one that it does not.
     pub fn check_slots(&self, owns: impl Fn(u16) -> bool) -> Result<(), String> {
-        let foreign = self.slots.values().flat_map(Slots::iter).find(|slot| !owns(*slot));
+        let divided = self.slots.iter().filter(|(number, _)| **number == 0 || self.divides_all);
+        let foreign = divided.flat_map(|(_, slots)| slots.iter()).find(|slot| !owns(*slot));
         foreign.map_or(Ok(()), |slot| {
             Err(format!("a batch has a key in slot {slot}, which belongs to another shard"))
         })

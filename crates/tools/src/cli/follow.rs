@@ -120,7 +120,7 @@ impl Follow {
         findings
             .refusals
             .extend(resumed.as_ref().and_then(|id| id.check_source(&source, is_by_scan, statuses).err()));
-        let start = if resumed.is_some() { Start::Resumed } else { Start::New(statuses.len()) };
+        let start = if resumed.is_some() { Start::Resumed } else { Start::New(importer.shards()) };
         self.check(&source, start, &mut findings);
         self.outlook().check(&source, &mut importer, resumed.is_some(), &mut findings)?;
         if let Some(options) = &self.by_scan {
@@ -150,7 +150,7 @@ impl Follow {
             false
         } else {
             let progress = Arc::new(Progress::new(source.masters().len()));
-            self.outlook().during(&importer, &progress, |stop| {
+            self.outlook().during(&source, &importer, &progress, |stop| {
                 psync::follow(&source, importer.target(), &id.0, &self.spool_dir, &progress, stop)
             })?
         };

@@ -52,6 +52,7 @@ impl Outlook {
     /// Reports refusals while `follow` runs, which must return soon after its flag is set. Returns whether `--strict` has set it.
     pub fn during(
         self,
+        source: &Source,
         target: &Importer,
         progress: &Arc<Progress>,
         follow: impl FnOnce(&AtomicBool) -> Result<(), String>,
@@ -67,9 +68,10 @@ impl Outlook {
                 if self.is_strict { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
             }
         };
+        let source = source.clone();
         let target = target.clone();
         // The thread is not joined: it may be waiting for a frozen node, and it writes nothing.
-        let watcher = thread::Builder::new().spawn(move || watch(target, &ended, show));
+        let watcher = thread::Builder::new().spawn(move || watch(&source, target, &ended, show));
         watcher.map_err(|error| format!("no thread can be started: {error}"))?;
         follow(&stop)?;
         Ok(stop.load(Ordering::Relaxed))
@@ -103,7 +105,7 @@ impl Outlook {
             say(format_args!("{UNJUDGED}: --by-scan sees values, and only the names of commands"));
             return Ok(concerns);
         }
-        match Report::read(target)? {
+        match Report::read(source, target)? {
             Report::Unjudged(why) => concerns.push(format!("{UNJUDGED}: {why}. {RESTART}")),
             Report::Judged(findings) if has_counts => {
                 concerns.extend(findings.into_iter().map(|finding| finding.text))

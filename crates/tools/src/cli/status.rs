@@ -1,8 +1,13 @@
 //! `slotcast status URL`: the nodes, what each leads, and what CLUSTER HEALTH says.
 
+use std::time::Duration;
+
+use redis_protocol::resp2::types::OwnedFrame;
+
 use crate::cli::output::say;
 use crate::client::connection::{Connection, PATIENCE};
 use crate::client::listing::processes;
+use crate::client::nodes::slot_map;
 use crate::client::reply::{bytes, elements, field, printable};
 use crate::client::server_error::{ErrorKind, ServerError};
 use crate::client::target::Target;
@@ -11,6 +16,8 @@ use crate::client::target::Target;
 pub const DEGRADED: u8 = 1;
 /// The exit code if some are not, or if that cannot be found out.
 pub const DOWN: u8 = 2;
+/// For another node's count of keys. A frozen one must not hold the report up.
+const LEADER_PATIENCE: Duration = Duration::from_secs(1);
 
 /// What CLUSTER HEALTH says.
 pub struct Health {
@@ -84,7 +91,13 @@ fn show(target: &Target) -> Result<u8, String> {
         Err(error) if error.kind == ErrorKind::NoCluster => {
             say("a cluster's standalone port; ask a node's own port for the list of nodes")
         }
-        members => list(members?),
+        members => {
+            let members = members?;
+            list(&members);
+            if members.len() > 1 {
+                list_numbered_databases(target);
+            }
+        }
     }
     say(format_args!("health: {}", health.state));
     health.sentences.iter().for_each(say);
@@ -97,12 +110,27 @@ fn is_single_redis(refusal: &ServerError, node: &mut Connection) -> bool {
         && members(node).is_err_and(|error| error.kind == ErrorKind::NoCluster)
 }
 
-fn list(members: Vec<Member>) {
+fn list(members: &[Member]) {
     let width = members.iter().map(|member| member.address.len()).max().unwrap_or(0) + 2;
     say(format_args!("{:<width$}{:<8}leads", "node", "state"));
     for Member { address, state, leads } in members {
         say(format_args!("{address:<width$}{state:<8}{leads}"));
     }
+}
+
+/// Names those that have keys, with their leader. A user who may not ask sees none.
+fn list_numbered_databases(target: &Target) -> Option<()> {
+    let mut node = Connection::open(&target.address, target, PATIENCE).ok()?;
+    let holders = node.command(&["IMPORT", "SHARDS", "1"]).ok()?;
+    let OwnedFrame::Integer(slot) = elements(elements(&holders).first()?).first()? else { return None };
+    let mut slots = slot_map(&node.command(&["CLUSTER", "SLOTS"]).ok()?, &target.address);
+    let leader = slots.get_mut(usize::try_from(*slot).ok()?)?.take()?;
+    let report =
+        Connection::open(&leader, target, LEADER_PATIENCE).ok()?.command(&["INFO", "keyspace"]).ok()?;
+    for (number, keys) in databases(bytes(&report)).into_iter().filter(|(number, _)| *number > 0) {
+        say(format_args!("database {number}: {keys} keys, all in the shard that {leader} leads"));
+    }
+    Some(())
 }
 
 fn single(node: &mut Connection) -> Result<u8, String> {

@@ -1,4 +1,4 @@
-//! How the target divides the slots among its shards. That does not change while an import is open.
+//! How the target divides the keys among its shards. That does not change while an import is open.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -13,7 +13,37 @@ pub const ALL_SLOTS: RangeInclusive<u16> = 0..=SLOTS as u16 - 1;
 pub struct Shards {
     ranges: Arc<[Vec<RangeInclusive<u16>>]>,
     by_slot: Arc<[u16]>,
+    /// The shard that holds databases 1 and up, if an import can reach one.
+    numbered: Option<usize>,
 }
+
+/// Where the keys of one database live.
+#[derive(Clone, Copy)]
+pub enum Placement<'a> {
+    /// All in this shard.
+    Whole(usize),
+    /// Each in the shard of its slot.
+    BySlot(&'a Shards),
+}
+
+impl Placement<'_> {
+    /// The shard that owns a key.
+    pub fn of_key(self, key: &[u8]) -> usize {
+        match self {
+            Self::Whole(shard) => shard,
+            Self::BySlot(shards) => shards.of_slot(slot_of(key)),
+        }
+    }
+
+    /// The shard that has all keys, if there is one.
+    pub fn whole(self) -> Option<usize> {
+        if let Self::Whole(shard) = self { Some(shard) } else { None }
+    }
+}
+
+/// Why a target takes no keys of databases 1 and up, and what to do.
+pub const NO_NUMBERED: &str = "Several shards have such databases once all nodes run version 8 and the first shard has a slot: complete \
+                               the target's upgrade, and see `slotcast status URL`";
 
 impl Shards {
     /// From each shard's slots. `None` unless each slot belongs to exactly one.
@@ -28,12 +58,18 @@ impl Shards {
                 }
             }
         }
-        Some(Self { ranges: ranges.into(), by_slot: by_slot.into_iter().collect::<Option<_>>()? })
+        let numbered = (ranges.len() == 1).then_some(0);
+        Some(Self { ranges: ranges.into(), by_slot: by_slot.into_iter().collect::<Option<_>>()?, numbered })
+    }
+
+    /// With databases 1 and up in the shard of this slot, or nowhere.
+    pub fn with_numbered_at(self, slot: Option<u16>) -> Self {
+        Self { numbered: slot.map(|slot| self.of_slot(slot)), ..self }
     }
 
     /// One shard with all slots, as on a single node.
     pub fn one() -> Self {
-        Self { ranges: [vec![ALL_SLOTS]].into(), by_slot: vec![0; SLOTS].into() }
+        Self { ranges: [vec![ALL_SLOTS]].into(), by_slot: vec![0; SLOTS].into(), numbered: Some(0) }
     }
 
     /// How many there are.
@@ -46,9 +82,13 @@ impl Shards {
         self.by_slot[usize::from(slot) % SLOTS].into()
     }
 
-    /// The shard that owns a key.
-    pub fn of_key(&self, key: &[u8]) -> usize {
-        if self.count() == 1 { 0 } else { self.of_slot(slot_of(key)) }
+    /// `None`: the target takes no keys of this database.
+    pub fn of_database(&self, database: u64) -> Option<Placement<'_>> {
+        match database {
+            0 if self.count() == 1 => Some(Placement::Whole(0)),
+            0 => Some(Placement::BySlot(self)),
+            _ => self.numbered.map(Placement::Whole),
+        }
     }
 
     /// A shard's slots; never empty.

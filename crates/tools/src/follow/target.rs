@@ -333,7 +333,17 @@ fn ask_shards(leaders: &mut Leaders) -> Result<Shards, ImportError> {
     let range = |pair: &[OwnedFrame]| Some(number(&pair[0])?..=number(pair.get(1)?)?);
     let ranges = elements(&reply).iter().map(|shard| elements(shard).chunks(2).map(range).collect());
     let shards = ranges.collect::<Option<_>>().and_then(Shards::new);
-    shards.ok_or_else(|| ImportError::Refused("not all slots have a shard; see `slotcast status`".into()))
+    let shards = shards
+        .ok_or_else(|| ImportError::Refused("not all slots have a shard; see `slotcast status`".into()))?;
+    match leaders.request(0, OwnedArgs::from_iter(["IMPORT", "SHARDS", "1"]).encoded()) {
+        // A node of an earlier release takes no database here, and has further ones only while there is one shard.
+        Err(Failure::Lasting(_)) => Ok(shards),
+        holders => {
+            let holders = holders?;
+            let slot = elements(&holders).iter().flat_map(elements).next().and_then(number);
+            Ok(shards.with_numbered_at(slot))
+        }
+    }
 }
 
 fn number<T: TryFrom<i64>>(reply: &OwnedFrame) -> Option<T> {

@@ -122,7 +122,7 @@ fn reach_databases(files: &[Checked], nodes: &mut Nodes) -> Result<(), String> {
     }
     if nodes.is_cluster() && !nodes.use_standalone_ports() {
         return Err(format!(
-            "{need}, but a cluster has database 0 only, except with one shard at a standalone-port: name that port"
+            "{need}, but a cluster has other databases only at a standalone-port: name that port"
         ));
     }
     let selected = nodes.at_slot(last, 0, |_| Ok(()));

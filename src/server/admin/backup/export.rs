@@ -44,6 +44,15 @@ pub type Libraries = Vec<(Vec<u8>, Arc<[u8]>)>;
 /// The next entries, or why the file is broken off. Empty: that was all.
 pub type Part = Result<Bytes, String>;
 
+/// Which keys of a shard, or of a cluster, are meant.
+#[derive(Clone)]
+pub struct Share {
+    /// Of database 0.
+    pub slots: Slots,
+    /// Databases 1 and up, each whole.
+    pub has_numbered: bool,
+}
+
 /// The reading end. Dropping it ends the thread and the cut.
 pub struct Export {
     parts: mpsc::Receiver<Bytes>,
@@ -62,10 +71,10 @@ impl Export {
         Ok((Export::start(context, cut, turn)?, libraries))
     }
 
-    /// Of exactly these slots, with every write that was acknowledged before.
-    pub async fn of_slots(
+    /// Of exactly these shares, with every write that was acknowledged before.
+    pub async fn of_shares(
         context: &Context,
-        shards: Vec<(Arc<Shard>, Slots)>,
+        shards: Vec<(Arc<Shard>, Share)>,
     ) -> Result<(Export, Libraries), String> {
         let turn = TURNS.try_acquire().map_err(|_| CROWDED)?;
         let cutting = async {
@@ -74,8 +83,8 @@ impl Export {
                 confirm(shard).await?;
             }
             let mut taken = (Cut::new(RECORDS), Libraries::new());
-            for (shard, slots) in shards {
-                taken = add(taken, shard, slots).await?;
+            for (shard, share) in shards {
+                taken = add(taken, shard, share).await?;
             }
             Some(taken)
         };
@@ -124,15 +133,20 @@ async fn confirm(shard: &Shard) -> Option<()> {
 async fn add(
     (mut cut, mut libraries): (Cut, Libraries),
     shard: Arc<Shard>,
-    slots: Slots,
+    share: Share,
 ) -> Option<(Cut, Libraries)> {
     let (proposer, (done, added)) = (shard.proposer()?, oneshot::channel());
     let state = proposer.group().state();
     proposer.group().between_entries(move || {
         // A deposed leader may drop its keys to receive a snapshot.
         let leads = state.borrow().am_leader;
-        if leads && slots.iter().all(|slot| shard.ownership.serves(slot)) {
-            cut.add(&shard.keyspace, |slot| slots.contains(slot));
+        if leads && share.slots.iter().all(|slot| shard.ownership.serves(slot)) {
+            let is_wanted = |slot| share.slots.contains(slot);
+            if share.has_numbered {
+                cut.add(&shard.keyspace, is_wanted);
+            } else {
+                cut.add_slots(&shard.keyspace, is_wanted);
+            }
             libraries.extend(libraries_of(&shard.keyspace));
             let _ = done.send((cut, libraries));
         }

@@ -2,6 +2,8 @@
 //!
 //! A cluster node's own port sends the shards that the node leads, as `redis-cli --cluster backup` expects. A standalone port sends
 //! all shards, one after the other, wherever they are led. A single node sends all its databases.
+//!
+//! Databases 1 and up are whole in the file that has slot 0, and in no other.
 
 mod export;
 pub mod relay;
@@ -23,7 +25,7 @@ use slotcast_topology::view::View;
 use slotcast_tracking::slots::Slots;
 use tokio::time::{Instant, sleep};
 
-use crate::server::admin::backup::export::{Export, Libraries, MOVING};
+use crate::server::admin::backup::export::{Export, Libraries, MOVING, Share};
 use crate::server::admin::backup::relay::Relayed;
 use crate::server::{SINGLE, Server};
 
@@ -40,9 +42,13 @@ const NOT_RELAYED: CommandError = CommandError::text(
 enum Left {
     Nothing,
     SingleNode,
-    Led(Vec<(Arc<Shard>, Slots)>),
-    /// Of whichever shards have them when their turn comes.
-    Slots(Slots),
+    Led {
+        here: Vec<(Arc<Shard>, Share)>,
+        /// The numbered databases follow, from a shard that another node leads.
+        fetches_numbered: bool,
+    },
+    /// Of whichever shards have these keys when their turn comes.
+    Anywhere(Share),
 }
 
 enum Source {
@@ -67,11 +73,15 @@ impl Backup {
         let left = match server.context.view() {
             None => Left::SingleNode,
             Some(view) if view.topology.shards.is_empty() => return Err(refusal(MOVING)),
-            Some(view) if !is_standalone => Left::Led(led(server, &view).ok_or_else(|| refusal(MOVING))?),
+            Some(view) if !is_standalone => led(server, &view).ok_or_else(|| refusal(MOVING))?,
             Some(view) if view.topology.version < version::BACKUP_RELAY => return Err(NOT_RELAYED),
-            Some(view) => Left::Slots(
-                Slots::all().iter().filter(|slot| view.topology.slots.owner(*slot).is_some()).collect(),
-            ),
+            Some(view) => Left::Anywhere(Share {
+                slots: Slots::all()
+                    .iter()
+                    .filter(|slot| view.topology.slots.owner(*slot).is_some())
+                    .collect(),
+                has_numbered: true,
+            }),
         };
         Ok(Backup { left, source: None, libraries: BTreeSet::new(), sum: Sum::default(), mark: None })
     }
@@ -126,21 +136,26 @@ impl Backup {
     async fn cut_next(&mut self, server: &Server) -> Result<Option<(Source, Libraries)>, String> {
         let (export, libraries) = match std::mem::replace(&mut self.left, Left::Nothing) {
             Left::Nothing => return Ok(None),
-            Left::Slots(left) if left.is_empty() => return Ok(None),
+            Left::Anywhere(left) if left.slots.is_empty() && !left.has_numbered => return Ok(None),
             Left::SingleNode => {
                 let first = server.shards.load().get(&SINGLE).ok_or(MOVING)?.keyspace.clone();
                 Export::of_all(&server.context, first).await?
             }
-            Left::Led(shards) => Export::of_slots(&server.context, shards).await?,
-            Left::Slots(left) => {
+            Left::Led { here, fetches_numbered } => {
+                self.left = Left::Anywhere(Share { slots: Slots::default(), has_numbered: fetches_numbered });
+                Export::of_shares(&server.context, here).await?
+            }
+            Left::Anywhere(left) => {
                 let until = Instant::now() + LEADER_PATIENCE;
-                let (source, libraries, slots) = loop {
+                let (source, libraries, taken) = loop {
                     match cut_some(server, &left).await {
                         Err(_) if Instant::now() < until => sleep(RETRY_PAUSE).await,
                         cut => break cut?,
                     }
                 };
-                self.left = Left::Slots(left.without(&slots));
+                // The first cut is of the shard with the numbered databases.
+                self.left =
+                    Left::Anywhere(Share { slots: left.slots.without(&taken.slots), has_numbered: false });
                 return Ok(Some((source, libraries)));
             }
         };
@@ -156,8 +171,18 @@ fn owned_by(shard: GroupId, view: &View, slots: &Slots) -> Slots {
     slots.iter().filter(|slot| view.topology.slots.owner(*slot) == Some(shard)).collect()
 }
 
-/// The shards that this node leads, with their slots. `None`: that is about to change.
-fn led(server: &Server, view: &View) -> Option<Vec<(Arc<Shard>, Slots)>> {
+/// What a cut of this shard takes of the keys that are `left`.
+fn share_of(shard: GroupId, view: &View, left: &Share) -> Share {
+    let has_numbered = match view.topology.whole(1) {
+        Some(holder) => holder == shard && left.has_numbered,
+        // No shard should have any, and a leader of an earlier release cannot leave them out.
+        None => true,
+    };
+    Share { slots: owned_by(shard, view, &left.slots), has_numbered }
+}
+
+/// What a node's own port sends. `None`: the shards that the node leads are about to change.
+fn led(server: &Server, view: &View) -> Option<Left> {
     let (topology, shards) = (&view.topology, server.shards.load());
     // The nodes are asked one after the other: what is about to come here would be in nobody's file.
     let cut_off = view.cut_off_nodes();
@@ -170,22 +195,32 @@ fn led(server: &Server, view: &View) -> Option<Vec<(Arc<Shard>, Slots)>> {
     if is_coming || !is_served || !topology.migrations.open.is_empty() {
         return None;
     }
-    let served = topology.shards.keys().filter(|id| view.serves(**id));
-    served.map(|id| Some((shards.get(id)?.clone(), owned_by(*id, view, &Slots::all())))).collect()
+    // Tools find the nodes by their slots, and the shard with the numbered databases may have none.
+    let has_numbered = topology.slots.owner(0).is_some_and(|id| view.serves(id));
+    let all = Share { slots: Slots::all(), has_numbered };
+    let mut here = Vec::new();
+    for id in topology.shards.keys().filter(|id| view.serves(**id)) {
+        here.push((shards.get(id)?.clone(), share_of(*id, view, &all)));
+    }
+    let fetches_numbered = has_numbered && topology.whole(1).is_some_and(|holder| !view.serves(holder));
+    Some(Left::Led { here, fetches_numbered })
 }
 
-/// Cuts one shard's part of the slots that are `left`; which part that is. Its leader refuses unless it serves them all at the cut,
-/// so an outdated topology loses none.
-async fn cut_some(server: &Server, left: &Slots) -> Result<(Source, Libraries, Slots), String> {
+/// Cuts one shard's part of the keys that are `left`; which part that is. Its leader refuses unless it serves all those slots at the
+/// cut, so an outdated topology loses none.
+async fn cut_some(server: &Server, left: &Share) -> Result<(Source, Libraries, Share), String> {
     let view = server.context.view().ok_or(MOVING)?;
-    let id = left.iter().find_map(|slot| view.topology.slots.owner(slot)).ok_or(MOVING)?;
-    let (slots, leader) = (owned_by(id, &view, left), view.leader(id).ok_or(MOVING)?);
+    let holder = view.topology.whole(1).filter(|_| left.has_numbered);
+    let id = holder.or_else(|| left.slots.iter().find_map(|slot| view.topology.slots.owner(slot)));
+    let id = id.ok_or(MOVING)?;
+    let share = share_of(id, &view, left);
+    let leader = view.leader(id).ok_or(MOVING)?;
     if leader == view.me {
         let shard = server.shards.load().get(&id).cloned().ok_or(MOVING)?;
-        let (export, libraries) = Export::of_slots(&server.context, vec![(shard, slots.clone())]).await?;
-        return Ok((Source::Here(export), libraries, slots));
+        let (export, libraries) = Export::of_shares(&server.context, vec![(shard, share.clone())]).await?;
+        return Ok((Source::Here(export), libraries, share));
     }
     let leader = Peer { node: Some(leader), addr: view.topology.nodes.get(&leader).ok_or(MOVING)?.bus };
-    let (export, libraries) = server.backups.as_ref().ok_or(MOVING)?.open(leader, id, &slots).await?;
-    Ok((Source::Relayed(export), libraries, slots))
+    let (export, libraries) = server.backups.as_ref().ok_or(MOVING)?.open(leader, id, &share).await?;
+    Ok((Source::Relayed(export), libraries, share))
 }

@@ -1,7 +1,7 @@
 //! Reads another node's [`Export`] over the bus, part by part, for a backup of the whole cluster through one standalone port.
 //!
 //! A call is its kind and the export's number, which the caller draws. `OPEN` adds a shard and its slots, and is answered with the
-//! shard's functions. No call is repeated, so no part can be missing or come twice.
+//! shard's functions. `OPEN_SLOTS` is the same without the numbered databases. No call is repeated, so no part can be missing or come twice.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,11 +17,12 @@ use slotcast_net::bus::Bus;
 use slotcast_net::bus::call::{Lane, Peer};
 use slotcast_session::context::Context;
 use slotcast_shard::Shard;
-use slotcast_tracking::slots::Slots;
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 
-use crate::server::admin::backup::export::{CUT_PATIENCE, Export, Libraries, MOVING, Part, READER_PATIENCE};
+use crate::server::admin::backup::export::{
+    CUT_PATIENCE, Export, Libraries, MOVING, Part, READER_PATIENCE, Share,
+};
 
 /// The bus's service number.
 const BACKUP_SERVICE: u8 = 47;
@@ -31,6 +32,8 @@ const PATIENCE: Duration = CUT_PATIENCE.saturating_mul(3);
 const OPEN: u8 = 0;
 const NEXT: u8 = 1;
 const CLOSE: u8 = 2;
+/// Sent only where several shards have numbered databases, so all nodes know [`slotcast_base::version::WHOLE_DATABASES`].
+const OPEN_SLOTS: u8 = 3;
 /// The first byte of an answer. An error's text follows any other.
 const DONE: u8 = b'+';
 
@@ -72,11 +75,12 @@ impl BackupRelay {
         self.open.lock().retain(|_, (_, asked)| asked.elapsed() < READER_PATIENCE);
         let known = self.open.lock().remove(&key);
         let export = match (kind, known) {
-            (OPEN, None) => {
+            (OPEN | OPEN_SLOTS, None) => {
                 let id = GroupId(u32::from_le_bytes(take(&mut call).map_err(undecodable)?));
                 let slots = std::iter::from_fn(|| take(&mut call).ok()).map(u16::from_le_bytes).collect();
                 let shard = self.shards.load().get(&id).cloned().ok_or(MOVING)?;
-                let (export, libraries) = Export::of_slots(&self.context, vec![(shard, slots)]).await?;
+                let share = Share { slots, has_numbered: kind == OPEN };
+                let (export, libraries) = Export::of_shares(&self.context, vec![(shard, share)]).await?;
                 for (name, text) in libraries {
                     put_bytes(&mut answer, &name);
                     put_bytes(&mut answer, &text);
@@ -99,12 +103,12 @@ impl BackupRelay {
         &self,
         leader: Peer,
         shard: GroupId,
-        slots: &Slots,
+        share: &Share,
     ) -> Result<(Relayed, Libraries), String> {
         let relayed = Relayed { bus: self.bus.clone(), leader, number: rand::random() };
-        let wanted =
-            Vec::from_iter(shard.0.to_le_bytes().into_iter().chain(slots.iter().flat_map(u16::to_le_bytes)));
-        let answer = relayed.ask(OPEN, &wanted).await?;
+        let slots = share.slots.iter().flat_map(u16::to_le_bytes);
+        let wanted = Vec::from_iter(shard.0.to_le_bytes().into_iter().chain(slots));
+        let answer = relayed.ask(if share.has_numbered { OPEN } else { OPEN_SLOTS }, &wanted).await?;
         let (mut left, mut libraries) = (&answer[..], Libraries::new());
         while !left.is_empty() {
             let mut next = || read_bytes(&mut left).map_err(undecodable);

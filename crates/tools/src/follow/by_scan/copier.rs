@@ -43,7 +43,7 @@ impl Ends {
         self.source.databases().iter().try_for_each(|database| match self.target.select(*database) {
             Err(Failure::Lasting(why)) => Err(Failure::lasting(format!(
                 "the source has keys in database {database}, which the target lacks ({why}). It takes a single server with enough \
-                 `databases`, or a slotcast cluster with one shard and a standalone-port"
+                 `databases`, or a slotcast cluster with a standalone-port"
             ))),
             selected => selected,
         })

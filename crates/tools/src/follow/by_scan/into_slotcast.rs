@@ -9,6 +9,7 @@ use crate::client::failure::Failure;
 use crate::follow::by_scan::requests::{in_slices, restore_request};
 use crate::follow::by_scan::sink::{BATCH_BYTES, CLAIM_ATTEMPTS, Mark, Sink, Standing, displaced};
 use crate::follow::rewrite::requests::Requests;
+use crate::follow::shards::NO_NUMBERED;
 use crate::follow::target::{Batch, ImportError, Importer, Progress, State};
 
 /// What the id of an import by scan begins with.
@@ -46,6 +47,11 @@ impl IntoSlotcast {
             progress: Progress::default(),
             shards: Vec::new(),
         }
+    }
+
+    fn shard_of(&self, database: u64, name: &[u8]) -> Result<usize, Failure> {
+        let lacking = || Failure::lasting(format!("the target lacks database {database}. {NO_NUMBERED}"));
+        Ok(self.importer.shards().of_database(database).ok_or_else(lacking)?.of_key(name))
     }
 
     /// Sends a shard's batch, and returns whether the position was as expected.
@@ -113,7 +119,7 @@ impl Sink for IntoSlotcast {
         content: &Content<'_>,
         deadline: Option<Millis>,
     ) -> Result<(), Failure> {
-        let shard = self.importer.shards().of_key(name);
+        let shard = self.shard_of(database, name)?;
         match restore_request(name, content, deadline, Dialect::Redis) {
             Some(request) => self.push(shard, database, request.encoded()),
             None => in_slices(name, content, deadline, self.importer.dialect(), |requests| {
@@ -123,11 +129,7 @@ impl Sink for IntoSlotcast {
     }
 
     fn remove(&mut self, database: u64, name: &[u8]) -> Result<(), Failure> {
-        self.push(
-            self.importer.shards().of_key(name),
-            database,
-            OwnedArgs::from_iter([b"DEL", name]).encoded(),
-        )
+        self.push(self.shard_of(database, name)?, database, OwnedArgs::from_iter([b"DEL", name]).encoded())
     }
 
     fn put_libraries(&mut self, payload: &[u8]) -> Result<(), Failure> {

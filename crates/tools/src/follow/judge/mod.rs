@@ -11,8 +11,8 @@ mod tests;
 mod transaction;
 
 use slotcast_command::argument::is_word;
-use slotcast_command::keys::databases::is_about_databases;
-use slotcast_command::needs::{likely_key, needs, only_key};
+use slotcast_command::keys::databases::{Side, is_about_databases};
+use slotcast_command::needs::{likely_key, needs, only_key, reaches_beyond};
 use slotcast_command::spec::Command;
 use slotcast_command::table;
 use slotcast_keyspace::locked::Needs;
@@ -20,7 +20,7 @@ use slotcast_keyspace::refusals::Refusals;
 use slotcast_wire::args::Args;
 use slotcast_wire::request::{BESIDE, Limits};
 
-use crate::follow::judge::rules::{Kind, Rules};
+use crate::follow::judge::rules::{ACROSS_SHARDS, Kind, Rules};
 use crate::follow::judge::transaction::{Transaction, example};
 use crate::follow::shards::Shards;
 
@@ -67,18 +67,34 @@ impl Judge {
         if self.rules.takes_any_keys() {
             return;
         }
-        if database > 0 || is_about_databases(command, args) {
-            return count(Kind::Database, 0);
-        }
-        let needs_splitting = command.splits && spans_slots(command, args);
-        if needs_splitting && !self.rules.has_standalone_port {
-            count(Kind::Unsplit, 0);
+        let side = Side::of(u32::try_from(database).unwrap_or(u32::MAX), command, args, u32::MAX);
+        // FLUSHALL goes to all shards, whatever database is selected.
+        if side == Side::Both
+            && command.name != "flushall"
+            && self.rules.is_divided
+            && !self.is_in_transaction
+        {
+            return count(Kind::Mixed, 0);
         }
         if self.is_in_transaction {
-            self.transaction.place_keys(command, args, self.script_shards.as_ref());
-            self.transaction.has_split_write |= needs_splitting;
-        } else if !command.splits && spans_slots(command, args) {
-            count(Kind::Slots, 0);
+            self.transaction.use_databases(side, command, key);
+        }
+        if database > 0 || is_about_databases(command, args) {
+            if !self.rules.takes_most_keys() {
+                count(Kind::Database, 0);
+            }
+            return;
+        }
+        let spans_slots = spans_slots(command, args);
+        if spans_slots && command.splits && !self.rules.has_standalone_port {
+            count(Kind::Unsplit, 0);
+        }
+        let refusal = (spans_slots && !command.splits).then(|| refusal_over_slots(command, args));
+        if self.is_in_transaction {
+            self.transaction.place_keys(command, args, self.script_shards.as_ref(), refusal);
+            self.transaction.has_split_write |= spans_slots && command.splits;
+        } else if let Some((kind, need)) = refusal.filter(|refusal| self.rules.refuses(*refusal)) {
+            count(kind, need);
         }
     }
 
@@ -97,6 +113,15 @@ impl Judge {
 fn spans_slots(command: &Command, args: Args<'_>) -> bool {
     let has_several_keys = only_key(command).is_none() && !command.keys.is_empty();
     has_several_keys && matches!(needs(command, args), Ok(Needs::Slots(_) | Needs::Everything))
+}
+
+/// The kind and the need of a command over several slots of database 0 that is not split.
+fn refusal_over_slots(command: &Command, args: Args<'_>) -> (Kind, usize) {
+    if !command.may_span_shards() || reaches_beyond(command, args) {
+        (Kind::Slots, 0)
+    } else {
+        (Kind::Unsplit, ACROSS_SHARDS)
+    }
 }
 
 /// The lowest [`Limits::max_bulk`] with which a node parses this request.

@@ -11,7 +11,9 @@ use slotcast_keyspace::refusals::{Refusals, Refused};
 use slotcast_wire::request::Limits;
 
 use crate::client::reply::printable;
-use crate::follow::judge::rules::{Kind, Rules};
+use crate::follow::judge::rules::{ACROSS_SHARDS, Kind, Rules};
+use crate::follow::preflight::commands::runs_scripts;
+use crate::follow::source::Source;
 use crate::follow::target::{ImportError, Importer};
 
 /// Between two readings while following.
@@ -38,8 +40,8 @@ pub struct Finding {
 }
 
 impl Report {
-    /// Sums up all shards.
-    pub fn read(target: &mut Importer) -> Result<Self, ImportError> {
+    /// Sums up all shards. `source` is `None` if that is lost.
+    pub fn read(source: Option<&Source>, target: &mut Importer) -> Result<Self, ImportError> {
         if target.dialect() != Dialect::Slotcast {
             return Ok(Self::Unjudged(
                 "the target is too old or hides its version; upgrade all of its nodes, or give its user +info",
@@ -53,7 +55,7 @@ impl Report {
             all.merge(&status.refusals);
         }
         let findings = all.iter().filter_map(|(kind, refused)| {
-            let text = describe(Kind::named(kind), refused, rules)?;
+            let text = describe(Kind::named(kind), refused, rules, || source.is_none_or(runs_scripts))?;
             Some(Finding { kind: kind.into(), count: refused.count, text })
         });
         Ok(Self::Judged(findings.collect()))
@@ -61,12 +63,17 @@ impl Report {
 }
 
 /// Passes on new findings until `show` breaks, or the sender of `ended` is dropped.
-pub fn watch(mut target: Importer, ended: &Receiver<()>, show: impl Fn(&str) -> ControlFlow<()>) {
+pub fn watch(
+    source: &Source,
+    mut target: Importer,
+    ended: &Receiver<()>,
+    show: impl Fn(&str) -> ControlFlow<()>,
+) {
     let mut next_counts = BTreeMap::new();
     let mut goes_on = true;
     while goes_on && ended.recv_timeout(PERIOD) == Err(RecvTimeoutError::Timeout) {
         // The follower tells of a target that does not answer.
-        let Ok(Report::Judged(findings)) = Report::read(&mut target) else { continue };
+        let Ok(Report::Judged(findings)) = Report::read(Some(source), &mut target) else { continue };
         for Finding { kind, count, text } in findings {
             let next = next_counts.entry(kind).or_insert(0);
             if count >= *next {
@@ -77,22 +84,44 @@ pub fn watch(mut target: Importer, ended: &Receiver<()>, show: impl Fn(&str) -> 
     }
 }
 
-/// `None`: the target would take these writes now.
-fn describe(kind: Option<Kind>, refused: &Refused, rules: Rules) -> Option<String> {
-    let or_hash_tags = || format!("{}; or give such keys a common hash tag", way_to_any_keys(rules));
+/// `None`: the target would take these writes now. `has_scripts` tells whether the source runs any.
+fn describe(
+    kind: Option<Kind>,
+    refused: &Refused,
+    rules: Rules,
+    has_scripts: impl Fn() -> bool,
+) -> Option<String> {
+    let need = usize::try_from(refused.need).unwrap_or(usize::MAX);
+    if kind.is_some_and(|kind| !rules.refuses((kind, need))) {
+        return None;
+    }
+    let or_hash_tags = |way: String| format!("{way}; or give such keys a common hash tag");
     let (what, remedy) = match kind {
-        Some(Kind::Slots | Kind::Transaction | Kind::Database) if rules.takes_any_keys() => return None,
-        Some(Kind::Unsplit) if rules.has_standalone_port => return None,
-        Some(Kind::Arguments) if rules.takes_many_arguments => return None,
-        Some(Kind::Length) if refused.need <= rules.max_bulk as u64 => return None,
-        Some(Kind::Unsplit) => {
+        Some(Kind::Unsplit) if need < ACROSS_SHARDS => {
             ("commands such as MSET and DEL over several slots, with CROSSSLOT", ADD_PORT.into())
         }
-        Some(Kind::Slots) => ("commands over several slots, with CROSSSLOT", or_hash_tags()),
-        Some(Kind::Transaction) => {
-            ("transactions and scripts over several slots, with CROSSSLOT", or_hash_tags())
+        Some(Kind::Unsplit) => {
+            ("commands over several slots, with CROSSSLOT", or_hash_tags(way_to_most_keys(rules).into()))
         }
-        Some(Kind::Database) => ("writes to databases other than 0", way_to_any_keys(rules).into()),
+        Some(Kind::Slots) => (
+            "list moves, SORT patterns and transactions with a flush that span slots of database 0, with CROSSSLOT",
+            or_hash_tags(way_to_whole_database(rules)),
+        ),
+        // The stream does not tell a script's writes from a transaction's.
+        Some(Kind::Transaction) if has_scripts() => (
+            "scripts over several slots of database 0, with CROSSSLOT. The source runs scripts, and these writes are theirs or \
+             a transaction's",
+            or_hash_tags(way_to_whole_database(rules)),
+        ),
+        Some(Kind::Transaction) if rules.takes_most_keys() => return None,
+        Some(Kind::Transaction) => {
+            ("transactions over several slots, with CROSSSLOT", or_hash_tags(way_to_most_keys(rules).into()))
+        }
+        Some(Kind::Database) => ("writes to databases other than 0", way_to_most_keys(rules).into()),
+        Some(Kind::Mixed) => (
+            "commands and transactions that use database 0 together with another",
+            way_to_whole_database(rules),
+        ),
         Some(Kind::Length) => (
             "requests and strings that are too long",
             format!(
@@ -114,16 +143,26 @@ fn describe(kind: Option<Kind>, refused: &Refused, rules: Rules) -> Option<Strin
     ))
 }
 
-fn way_to_any_keys(rules: Rules) -> &'static str {
-    match (rules.is_divided, rules.has_standalone_port) {
-        (false, _) => ADD_PORT,
-        (true, true) => {
-            "Send it `CLUSTER ARRANGE SHARDS 1` after --finish (or after --abort, and begin again), and point the \
-             application at a standalone-port"
-        }
-        (true, false) => {
-            "Restart its nodes one by one with a standalone-port, send it `CLUSTER ARRANGE SHARDS 1` after --finish (or \
-             after --abort, and begin again), and point the application at that port"
+/// How the target comes to [`Rules::takes_most_keys`].
+fn way_to_most_keys(rules: Rules) -> &'static str {
+    match (rules.spans_shards || !rules.is_divided, rules.has_standalone_port) {
+        (true, _) => ADD_PORT,
+        (false, true) => "Upgrade all of its nodes, and point the application at a standalone-port",
+        (false, false) => {
+            "Upgrade all of its nodes, give each a standalone-port, and point the application there"
         }
     }
+}
+
+/// How the application comes to have all of its keys in one shard.
+fn way_to_whole_database(rules: Rules) -> String {
+    if !rules.is_divided {
+        return ADD_PORT.into();
+    }
+    let first =
+        if rules.takes_most_keys() { String::new() } else { format!("{}. ", way_to_most_keys(rules)) };
+    format!(
+        "{first}Give that part of the application a numbered database in place of database 0, such as /1 at the end of its URL, \
+         best at the source already, since keys keep their database. Or send the target `CLUSTER ARRANGE SHARDS 1` after --finish"
+    )
 }

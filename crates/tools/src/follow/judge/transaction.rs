@@ -3,6 +3,7 @@
 //! That may be a client's transaction, a script's writes, or a single command with the removals of the expired keys and fields that it
 //! has met. The stream does not say which, so whatever a single command that works here can have caused is not counted.
 
+use slotcast_command::keys::databases::Side;
 use slotcast_command::needs::reaches_beyond;
 use slotcast_command::spec::Command;
 use slotcast_keyspace::refusals::Refusals;
@@ -58,6 +59,11 @@ pub struct Transaction {
     place: Option<usize>,
     /// Whether a command needs another place, which is then `stray`.
     is_spread: bool,
+    side: Option<Side>,
+    /// The refusal of a command that spans slots by itself and is not split, which is then `stray`.
+    wide: Option<(Kind, usize)>,
+    /// Whether a command is for all shards.
+    sweeps: bool,
     first: Quote,
     stray: Quote,
 }
@@ -76,29 +82,61 @@ impl Transaction {
         self.writes += usize::from(!may_be_expiry(command, args));
     }
 
-    /// Notes whether all keys so far share a slot, or one of these `shards`.
-    pub fn place_keys(&mut self, command: &Command, args: Args<'_>, shards: Option<&Shards>) {
-        if self.is_spread {
+    /// Makes the command that mixes databases the `stray` one.
+    pub fn use_databases(&mut self, side: Side, command: &Command, key: &[u8]) {
+        let both = self.side.map_or(side, |earlier| earlier.and(side));
+        if self.side.replace(both) != Some(Side::Both) && both == Side::Both {
+            self.stray.set(command, key);
+        }
+    }
+
+    /// Notes whether all keys so far share a slot, or one of these `shards`. `refusal` is what the command would get alone.
+    pub fn place_keys(
+        &mut self,
+        command: &Command,
+        args: Args<'_>,
+        shards: Option<&Shards>,
+        refusal: Option<(Kind, usize)>,
+    ) {
+        if matches!(self.wide, Some((Kind::Slots, _))) || self.sweeps {
             return;
         }
         let positions = command.key_positions(args).unwrap_or_default();
         let stray = positions.iter().map(|at| args.at(*at as usize)).find(|key| {
-            let place = shards.map_or_else(|| slot_of(key).into(), |shards| shards.of_key(key));
+            let slot = slot_of(key);
+            let place = shards.map_or(slot.into(), |shards| shards.of_slot(slot));
             *self.place.get_or_insert(place) != place
         });
         // FLUSHALL and FUNCTION go to all shards, but only when they come alone.
-        let sweeps = positions.is_empty() && shards.is_none();
-        self.has_split_write |= sweeps;
-        if stray.is_some() || sweeps || reaches_beyond(command, args) {
-            self.is_spread = true;
+        self.sweeps = positions.is_empty() && shards.is_none();
+        let is_spread = stray.is_some() || self.sweeps || reaches_beyond(command, args);
+        if refusal.is_some() && is_spread {
+            self.wide = refusal;
+            self.stray.set(command, args.at(positions.first().map_or(0, |at| *at as usize)));
+        } else if self.sweeps || is_spread && !self.is_spread {
             self.stray.set(command, stray.unwrap_or_default());
         }
+        self.is_spread |= is_spread;
+    }
+
+    fn refusal(&self, rules: Rules) -> Option<(Kind, usize)> {
+        if self.side == Some(Side::Both) && rules.is_divided {
+            return Some((Kind::Mixed, 0));
+        }
+        // Such a command may have come alone, behind the removals of expired keys.
+        if self.writes == 1 && (self.wide.is_some() || self.sweeps) {
+            return self.wide;
+        }
+        if self.sweeps || matches!(self.wide, Some((Kind::Slots, _))) {
+            return Some((Kind::Slots, 0));
+        }
+        (self.is_spread && self.writes > usize::from(self.has_split_write)).then_some((Kind::Transaction, 0))
     }
 
     /// Counts the transaction if it would be refused.
     pub fn judge(&self, rules: Rules, found: &mut Refusals) {
-        if self.is_spread && self.writes > usize::from(self.has_split_write) {
-            Kind::Transaction.count(found, 0, || format!("{} with {}", self.first.text(), self.stray.text()));
+        if let Some((kind, need)) = self.refusal(rules).filter(|refusal| rules.refuses(*refusal)) {
+            kind.count(found, need, || format!("{} with {}", self.first.text(), self.stray.text()));
         }
         let need = self.bytes.saturating_sub(BESIDE);
         if rules.is_cluster && self.writes > 1 && need > rules.max_bulk {

@@ -42,6 +42,7 @@ pub struct Feed {
 impl Feed {
     /// Begins to listen.
     pub fn listen(source: &mut Side) -> Result<Self, Failure> {
+        source.find_other_databases().map_err(|why| why.about(source.role))?;
         let listeners = match Self::listeners(source) {
             Err(Failure::Lasting(why)) => Listeners::Refused(why.into()),
             listeners => listeners.map_err(|why| why.about(source.role))?,
@@ -58,7 +59,6 @@ impl Feed {
     fn listeners(source: &mut Side) -> Result<Listeners, Failure> {
         source.nodes.refresh().map_err(Failure::Passing)?;
         if source.is_slotcast() {
-            source.find_other_databases();
             return Cursor::all(&mut source.nodes).map(Listeners::Logs);
         }
         let addresses = all_masters(&source.nodes)?;

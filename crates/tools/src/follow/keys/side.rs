@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use redis_protocol::resp2::types::OwnedFrame;
 use slotcast_base::time::{Clock, Millis};
 use slotcast_base::version::NEWEST;
+use slotcast_keyspace::databases::MAX_DATABASES;
 use slotcast_keyspace::rdb::payload::restore_libraries;
 use slotcast_wire::args::encode;
 use slotcast_wire::slot::slot_of;
@@ -96,7 +97,7 @@ pub struct Side {
     pub role: &'static str,
     /// Who serves database 0.
     pub nodes: Nodes,
-    /// Where a slotcast cluster with one shard serves its other databases.
+    /// Where a slotcast cluster serves its other databases.
     standalone: Option<Nodes>,
     /// Its reply to INFO server.
     pub server: OwnedFrame,
@@ -145,20 +146,42 @@ impl Side {
             budget: MIN_REPLY_BYTES,
             budget_due: Instant::now(),
         };
-        side.find_other_databases();
+        side.find_other_databases().map_err(|why| why.about(role))?;
         Ok(side)
     }
 
-    /// A slotcast cluster has them from the time when it has only one shard.
-    pub fn find_other_databases(&mut self) {
-        if self.standalone.is_none()
-            && self.is_slotcast()
-            && self.nodes.is_cluster()
-            && self.nodes.masters().len() == 1
-        {
+    /// A slotcast cluster serves them at its standalone ports, which it may get at any time.
+    pub fn find_other_databases(&mut self) -> Result<(), Failure> {
+        if !self.is_slotcast() || !self.nodes.is_cluster() {
+            return Ok(());
+        }
+        if self.standalone.is_none() {
             let mut standalone = self.nodes.duplicate();
             self.standalone = standalone.use_standalone_ports().then_some(standalone);
         }
+        self.refuse_keys_without_slots()
+    }
+
+    /// Masters and invalidation logs are found by slots, so the keys of a shard without any would be left out unnoticed.
+    fn refuse_keys_without_slots(&mut self) -> Result<(), Failure> {
+        let holders = self.nodes.command(&["IMPORT", "SHARDS", "1"]).unwrap_or(OwnedFrame::Null);
+        if !elements(&holders).iter().any(|slots| elements(slots).is_empty()) {
+            return Ok(());
+        }
+        for database in 1..MAX_DATABASES as u64 {
+            match self.serving(database).at_slot(database, 0, |node| node.attempt(&["DBSIZE"])) {
+                Ok(OwnedFrame::Integer(0)) => {}
+                Ok(_) => {
+                    return Err(Failure::lasting(format!(
+                        "its database {database} is on a shard without slots. Give the first shard one with CLUSTER MIGRATESLOTS, \
+                         and run this again"
+                    )));
+                }
+                Err(Failure::Lasting(_)) => break,
+                Err(outage) => return Err(outage),
+            }
+        }
+        Ok(())
     }
 
     /// Otherwise it is a Redis or a Valkey.
@@ -214,9 +237,9 @@ impl Side {
     /// Counts its keys, and learns which databases are in use.
     pub fn count_keys(&mut self) -> Result<u64, Failure> {
         let mut keys = 0u64;
-        // Whoever serves database 1 counts all of them.
+        // A master counts all databases of the shards that it leads. A standalone port counts only its own node's replicas.
         for (database, counts) in
-            self.ask_masters(1, &["INFO", "keyspace"])?.iter().flat_map(|report| lines(report, "db"))
+            self.ask_masters(0, &["INFO", "keyspace"])?.iter().flat_map(|report| lines(report, "db"))
         {
             self.databases.extend(database.parse::<u64>());
             keys = keys.saturating_add(part(&counts, "keys").unwrap_or(0));

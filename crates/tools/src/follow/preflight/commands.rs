@@ -19,6 +19,15 @@ pub fn used(report: &OwnedFrame) -> impl Iterator<Item = String> + use<> {
     succeeded.map(|(name, _)| name.to_lowercase())
 }
 
+/// Whether the source has run a script or a function that may write. One that does not tell may have.
+pub fn runs_scripts(source: &Source) -> bool {
+    source.masters().iter().any(|master| {
+        let Ok((_, mut node)) = source.connect(master, PATIENCE) else { return true };
+        let Ok(report) = node.attempt(&["INFO", "commandstats"]) else { return true };
+        used(&report).any(|name| ["eval", "evalsha", "fcall"].contains(&name.as_str()))
+    })
+}
+
 /// By an entry of COMMAND INFO.
 fn is_for_administrators(entry: &OwnedFrame) -> bool {
     elements(entry).get(2).is_some_and(|flags| elements(flags).iter().any(|flag| bytes(flag) == b"admin"))

@@ -13,13 +13,12 @@ use crate::client::target::{Address, Target};
 use crate::follow::preflight::commands;
 use crate::follow::preflight::findings::Findings;
 use crate::follow::preflight::server::{Server, sum};
+use crate::follow::shards::{NO_NUMBERED, Shards};
 use crate::follow::target::ImportError;
 
 /// Writes that take from one key and give to another, so that they cannot be divided among shards.
 const ACROSS_KEYS: &str = "bitop blmove brpoplpush copy geosearchstore lmove move pfmerge rename renamenx rpoplpush \
                            sdiffstore sinterstore smove sunionstore swapdb zdiffstore zinterstore zrangestore zunionstore";
-const ONE_SHARD: &str =
-    "import into a single node, or a cluster with `cluster-shards 1` and a standalone-port";
 
 /// The target's nodes that lead slots.
 pub fn leaders(target: &Target) -> Result<Vec<Server>, String> {
@@ -65,8 +64,8 @@ pub fn explain(error: &ImportError, leaders: &[Server], findings: &mut Findings)
     }
 }
 
-/// Checks a slotcast with so many shards, before a new import.
-pub fn check(masters: &mut [Server], leaders: &mut [Server], shards: usize, findings: &mut Findings) {
+/// Checks a slotcast with these shards, before a new import.
+pub fn check(masters: &mut [Server], leaders: &mut [Server], shards: &Shards, findings: &mut Findings) {
     let keys = sum(leaders.iter().map(Server::keys));
     if keys > 0 {
         let addresses = Vec::from_iter(leaders.iter().map(|leader| leader.address.to_string()));
@@ -86,14 +85,15 @@ pub fn check(masters: &mut [Server], leaders: &mut [Server], shards: usize, find
     check_databases(masters, leader, shards, findings);
 }
 
-fn check_databases(masters: &[Server], leader: &mut Server, shards: usize, findings: &mut Findings) {
+fn check_databases(masters: &[Server], leader: &mut Server, shards: &Shards, findings: &mut Findings) {
     let Some(highest @ 1..) = masters.iter().flat_map(|master| master.databases().into_keys()).max() else {
         return;
     };
     let used = format!("the source has keys in database {highest}");
-    if shards > 1 {
-        findings.refuse(&format!("{used}, and a target with {shards} shards has only database 0"), ONE_SHARD);
-    } else if number(&leader.report, "cluster_enabled") == Some(1)
+    if shards.of_database(highest).is_none() {
+        findings.refuse(&format!("{used}, and the target has only database 0"), NO_NUMBERED);
+    }
+    if number(&leader.report, "cluster_enabled") == Some(1)
         && ["standalone-port", "tls-standalone-port"].iter().all(|name| leader.setting(name) == Some(0))
     {
         findings.refuse(
@@ -101,7 +101,7 @@ fn check_databases(masters: &[Server], leader: &mut Server, shards: usize, findi
             "give its nodes one",
         );
     }
-    if let Some(count) = leader.setting("databases").filter(|count| shards == 1 && highest >= *count) {
+    if let Some(count) = leader.setting("databases").filter(|count| highest >= *count) {
         let remedy = format!("start it with `databases {}`", highest.saturating_add(1));
         findings.refuse(&format!("{used}, and the target has only {count} databases"), &remedy);
     }
@@ -113,9 +113,11 @@ pub fn check_keys_together(masters: &[Server], findings: &mut Findings) {
     let names =
         Vec::from_iter(ACROSS_KEYS.split(' ').filter(|name| used.contains(*name))).join(", ").to_uppercase();
     if !names.is_empty() {
-        let cause = format!(
-            "the source has run {names}, and such a write across shards or databases stops the import"
+        let cause = format!("the source has run {names}, and such a write across shards stops the import");
+        findings.warn(
+            &cause,
+            "unless it stays among the numbered databases, or in database 0 with one hash tag, add --by-scan, or import \
+             into a cluster with `cluster-shards 1`",
         );
-        findings.warn(&cause, &format!("unless its keys share a hash tag, {ONE_SHARD}"));
     }
 }

@@ -25,7 +25,8 @@ pub fn check(masters: &[Server], target: &Target, shards: usize, needed: &Estima
         return findings.warn("the target does not tell its memory", "give its user +info");
     };
     let share = told_share(&reports).unwrap_or_else(|| presumed_share(&nodes, shards));
-    let bytes = needed.bytes as f64 * share;
+    // Numbered databases are whole on each replica of one shard.
+    let bytes = needed.bytes as f64 * (needed.numbered_share + (1.0 - needed.numbered_share) * share);
     let source_evicts = masters.iter().map(evicts_now).min().unwrap_or(Evicts::Nothing);
     judge(bytes as u64, (bytes * needed.persistent_share) as u64, source_evicts, &limits, findings);
     if let Some(doubt) = &needed.doubt {

@@ -23,6 +23,7 @@ use crate::client::connection::PATIENCE;
 use crate::client::target::Target;
 use crate::follow::preflight::findings::Findings;
 use crate::follow::preflight::server::{Server, sum};
+use crate::follow::shards::Shards;
 use crate::follow::source::Source;
 use crate::follow::target::ImportError;
 
@@ -36,8 +37,8 @@ const MAX_MASTERS: usize = 256;
 /// What the target has answered to IMPORT.
 #[derive(Clone, Copy)]
 pub enum Start<'a> {
-    /// It has so many shards, and no import.
-    New(usize),
+    /// It has these shards, and no import.
+    New(&'a Shards),
     /// It has an import, so only the way to the source is checked again.
     Resumed,
     /// It cannot import.
@@ -78,8 +79,8 @@ impl Preflight<'_> {
                 let needed = room::estimate(&masters, self.source.login(), Instant::now() + SAMPLE_TIME);
                 libraries::check(&mut masters, &mut leaders, self.spool_dir.is_none(), findings);
                 fit::check(&mut masters, &mut leaders, shards, findings);
-                memory::check(&masters, self.target, shards, &needed, findings);
-                if shards > 1 && !self.source.is_cluster() {
+                memory::check(&masters, self.target, shards.count(), &needed, findings);
+                if shards.count() > 1 && !self.source.is_cluster() && self.spool_dir.is_some() {
                     fit::check_keys_together(&masters, findings);
                 }
                 if let Some(leader) = leaders.first_mut().filter(|_| self.spool_dir.is_some()) {

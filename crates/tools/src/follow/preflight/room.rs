@@ -41,6 +41,8 @@ pub struct Estimate {
     pub bytes: u64,
     /// The share of them in keys without a deadline.
     pub persistent_share: f64,
+    /// The share of them in databases 1 and up.
+    pub numbered_share: f64,
     /// Why some or all of that is only the size in the source.
     pub doubt: Option<String>,
 }
@@ -71,8 +73,11 @@ pub fn estimate(masters: &[Server], login: &Target, deadline: Instant) -> Estima
     let volatile = masters
         .iter()
         .flat_map(|master| master.databases().into_keys().map(|database| volatile_keys(master, database)));
-    let persistent_share = 1.0 - sum(volatile) as f64 / sum(masters.iter().map(Server::keys)).max(1) as f64;
-    let unsampled = Estimate { bytes: dataset, persistent_share, doubt: None };
+    let keys = sum(masters.iter().map(Server::keys)).max(1) as f64;
+    let persistent_share = 1.0 - sum(volatile) as f64 / keys;
+    let numbered = masters.iter().flat_map(|master| master.databases().split_off(&1).into_values());
+    let numbered_share = sum(numbered) as f64 / keys;
+    let unsampled = Estimate { bytes: dataset, persistent_share, numbered_share, doubt: None };
     let is_slotcast = |master: &Server| matches!(master.product(), Some(("slotcast", _)));
     if dataset == 0 || masters.iter().any(is_slotcast) {
         return unsampled;
@@ -120,7 +125,10 @@ impl Sampler<'_> {
         }
         let persistent_share = 1.0 - volatile / ratios.len() as f64;
         let keys = sum(self.masters.iter().map(Server::keys));
-        Ok(Estimate { persistent_share, ..extrapolate(dataset, keys, stood_for.iter().sum(), &ratios) })
+        let covered: f64 = stood_for.iter().sum();
+        let numbered = listed.iter().zip(&stood_for).filter(|(key, _)| key.database > 0);
+        let numbered_share = numbered.map(|(_, bytes)| bytes).sum::<f64>() / covered;
+        Ok(Estimate { persistent_share, numbered_share, ..extrapolate(dataset, keys, covered, &ratios) })
     }
 
     /// 1 if the key has a deadline, and 0 if not. Where the source does not tell, the share of such keys in its database.
@@ -265,7 +273,7 @@ fn extrapolate(dataset: u64, keys: u64, covered: f64, ratios: &[Option<Ratio>]) 
     let doubt = is_doubtful.then(|| {
         format!("{:.0} % of that was not measured, such as large or rare values", assumed / bytes * 100.0)
     });
-    Estimate { bytes: bytes.round() as u64, persistent_share: 1.0, doubt }
+    Estimate { bytes: bytes.round() as u64, persistent_share: 1.0, numbered_share: 0.0, doubt }
 }
 
 #[cfg(test)]

@@ -15,7 +15,7 @@ use slotcast_command::argument::is_word;
 use slotcast_command::dialect::may_differ;
 use slotcast_command::keys::databases::named;
 use slotcast_command::needs::reaches_beyond;
-use slotcast_command::spec::{Beside, Command, Run};
+use slotcast_command::spec::{Command, Run};
 use slotcast_command::table;
 use slotcast_keyspace::rdb::content::Content;
 use slotcast_keyspace::rdb::dialect::Dialect;
@@ -31,16 +31,16 @@ use crate::follow::judge::rules::Rules;
 use crate::follow::rewrite::functions::send_repeatable;
 use crate::follow::rewrite::requests::{Emit, Output};
 use crate::follow::rewrite::value::{Header, send_content};
-use crate::follow::shards::{ALL_SLOTS, Shards};
+use crate::follow::shards::{ALL_SLOTS, NO_NUMBERED, Placement, Shards};
 use crate::import::propagated::{Equivalent, equivalent};
 use crate::import::stream_defaults;
 
 /// Bytes of a name that a message quotes.
 const QUOTED_BYTES: usize = 200;
 
-const ONE_SHARD: &str = "That needs a target with one shard: give the import up with --abort, send the target CLUSTER ARRANGE \
-                         SHARDS 1, and begin again once CLUSTER SHARDS lists only one. The application then needs a \
-                         standalone-port";
+const ONE_SHARD: &str = "Following cannot repeat that across shards: give the import up with --abort, and begin again with \
+                         --by-scan, which copies values. Or send the target CLUSTER ARRANGE SHARDS 1, and begin again once \
+                         CLUSTER SHARDS lists only one";
 const UNCHECKED: &str = "it may have another effect here, and the target is too old to tell. Upgrade all of its nodes, and run \
                          this again";
 const UNSUPPORTED: &str = "Give the import up with --abort, and begin again when the source's clients no longer send it and the keys of \
@@ -100,7 +100,7 @@ impl Rewriter {
         let (is, out) = (|name| is_word(args.name(), name), &mut Output::new(database, self.target, emit));
         if is("cluster") && is_word(args.at(1), "flushslot") {
             let slot = parse_i64(args.at(2));
-            return self.flush_slots("FLUSHSLOTS", |other| slot == Some(other.into()), out);
+            return self.flush_slots(|other| slot == Some(other.into()), out);
         }
         if is("restore-asking") || is("trimslots") || is("cluster") {
             return Err(refusal(args, 1, RESHARDING));
@@ -112,10 +112,9 @@ impl Rewriter {
         let command = table::find(args.name()).ok_or_else(|| unsupported("slotcast has no such command"))?;
         let command = command.for_args(args).map_err(|error| unsupported(&printable(error.0.as_bytes())))?;
         match command.name {
-            "flushall" => self.flush("FLUSHALL", "FLUSHSLOTS", out),
-            "flushdb" if !self.has_database(database) => Ok(()),
-            "flushdb" => self.flush("FLUSHDB", "FLUSHDBSLOTS", out),
-            "swapdb" if self.shards.count() > 1 && (args.at(1) == b"0") == (args.at(2) == b"0") => Ok(()),
+            "flushall" => self.flush_all(out),
+            "flushdb" => self.flush_selected(out),
+            "swapdb" => self.swap(command, args, out),
             "xnack" if !self.target.has_extended_streams() => {
                 Err(unsupported("the target has it only from format 7"))
             }
@@ -156,42 +155,64 @@ impl Rewriter {
         let positions = command.key_positions(args).map_err(keyless)?;
         let first = positions.first().map_or(1, |at| *at as usize);
         let needs_one_shard = |why: &str| refusal(args, first, &format!("{why}. {ONE_SHARD}"));
-        let mut keys = positions.iter().map(|at| args.at(*at as usize));
+        let keys = positions.iter().map(|at| args.at(*at as usize));
         if !keys.clone().all(|key| self.owns_key(key)) {
             return Err(refusal(args, first, RESHARDING));
         }
-        let others = match command.run {
-            // A key may have the option's name.
-            Run::Across(beside @ Beside::Behind(_), _) => {
-                named(beside, args.from(positions.len() + 1), u32::MAX)
-            }
-            Run::Across(beside, _) => named(beside, args, u32::MAX),
-            _ => None,
+        let place = |database| {
+            let lacking = || refusal(args, first, &format!("it uses database {database}. {NO_NUMBERED}"));
+            self.shards.of_database(database).ok_or_else(lacking)
         };
-        let mut databases = others.into_iter().flatten().map(u64::from).chain([out.database]);
-        if let Some(database) = databases.find(|database| !self.has_database(*database)) {
-            return Err(needs_one_shard(&format!("it uses database {database}")));
-        }
-        if self.shards.count() > 1 && (positions.is_empty() || reaches_beyond(command, args)) {
+        let placement = place(out.database)?;
+        if placement.whole().is_none() && (positions.is_empty() || reaches_beyond(command, args)) {
             return Err(needs_one_shard("it may use keys of any shard"));
         }
+        out.shard = placement.of_key(keys.clone().next().unwrap_or_default());
+        for database in other_databases(command, args).filter(|database| *database != out.database) {
+            let other = place(database)?;
+            if keys.clone().any(|key| [placement, other].iter().any(|each| each.of_key(key) != out.shard)) {
+                return Err(needs_one_shard(&format!("its key in database {database} is in another shard")));
+            }
+        }
         self.ask_for_checks(command, args, out)?;
-        out.shard = keys.next().map_or(0, |key| self.shards.of_key(key));
-        match keys.find(|key| self.shards.of_key(key) != out.shard) {
-            Some(other) => split::by_key(command.name, args, &self.shards, out).unwrap_or_else(|| {
+        match keys.skip(1).find(|key| placement.of_key(key) != out.shard) {
+            Some(other) => split::by_key(command.name, args, placement, out).unwrap_or_else(|| {
                 Err(needs_one_shard(&format!("its key {} is in another shard", quoted(other))))
             }),
-            None if split::is_long(args) => split::by_key(command.name, args, &self.shards, out)
+            None if split::is_long(args) => split::by_key(command.name, args, placement, out)
                 .or_else(|| split::by_length(command.name, args, out))
                 .unwrap_or_else(|| out.send_checked(args)),
             None => out.send_checked(args),
         }
     }
 
+    /// SWAPDB, whatever database is selected.
+    fn swap(&self, command: &Command, args: Args<'_>, out: &mut Output<'_>) -> Result<(), String> {
+        let [one, other] = Vec::from_iter(other_databases(command, args))[..] else {
+            return Err(refusal(args, 1, &format!("it does not name two databases. {UNSUPPORTED}")));
+        };
+        let shard_of = |database| self.shards.of_database(database).map(Placement::whole);
+        out.database = 0;
+        match (shard_of(one), shard_of(other)) {
+            (Some(Some(shard)), Some(Some(_))) => {
+                out.shard = shard;
+                out.send(args)
+            }
+            // A key in a database that the target lacks would have stopped the import, so both are empty.
+            (None, None) => Ok(()),
+            _ if one == other => Ok(()),
+            _ => {
+                let why =
+                    format!("database 0 is divided among shards, and database {} is not", one.max(other));
+                Err(refusal(args, 1, &format!("{why}. {ONE_SHARD}")))
+            }
+        }
+    }
+
     /// Removes what this master has brought, before another first copy. Libraries stay if other masters may have brought them.
     pub fn clear(&self, emit: Emit<'_>) -> Result<(), String> {
         let out = &mut Output::new(0, self.target, emit);
-        self.flush("FLUSHALL", "FLUSHSLOTS", out)?;
+        self.flush_all(out)?;
         if self.owned.is_some() { Ok(()) } else { self.to_all(out, |out| out.send(["FUNCTION", "FLUSH"])) }
     }
 
@@ -216,21 +237,17 @@ impl Rewriter {
 
     /// Points `out` at the place of a key that is copied.
     fn direct(&self, database: u64, key: &[u8], out: &mut Output<'_>) -> Result<(), String> {
-        if !self.has_database(database) {
-            return Err(format!("the key {} is in database {database}. {ONE_SHARD}", quoted(key)));
-        }
+        let Some(placement) = self.shards.of_database(database) else {
+            return Err(format!("the key {} is in database {database}. {NO_NUMBERED}", quoted(key)));
+        };
         if !self.owns_key(key) {
             return Err(format!(
                 "the key {} is on a master that does not serve its slot: {RESHARDING}",
                 quoted(key)
             ));
         }
-        (out.shard, out.database) = (self.shards.of_key(key), database);
+        (out.shard, out.database) = (placement.of_key(key), database);
         Ok(())
-    }
-
-    fn has_database(&self, database: u64) -> bool {
-        database == 0 || self.shards.count() == 1
     }
 
     fn owns_key(&self, key: &[u8]) -> bool {
@@ -243,9 +260,7 @@ impl Rewriter {
         out: &mut Output<'_>,
         send: impl Fn(&mut Output<'_>) -> Result<(), String>,
     ) -> Result<(), String> {
-        if !self.has_database(out.database) {
-            out.database = 0;
-        }
+        out.database = 0;
         (0..self.shards.count()).try_for_each(|shard| {
             out.shard = shard;
             send(out)
@@ -253,30 +268,59 @@ impl Rewriter {
     }
 
     /// A master of a cluster empties only its own slots.
-    fn flush(&self, whole: &str, by_slots: &str, out: &mut Output<'_>) -> Result<(), String> {
+    fn flush_all(&self, out: &mut Output<'_>) -> Result<(), String> {
         match self.owned {
-            None => self.to_all(out, |out| out.send([whole])),
-            Some(_) => self.flush_slots(by_slots, |_| true, out),
+            None => self.to_all(out, |out| out.send(["FLUSHALL"])),
+            Some(_) => self.flush_slots(|_| true, out),
         }
     }
 
-    fn flush_slots(
+    fn flush_selected(&self, out: &mut Output<'_>) -> Result<(), String> {
+        let send = |out: &mut Output<'_>| match self.owned {
+            None => out.send(["FLUSHDB"]),
+            Some(_) => self.send_ranges("FLUSHDBSLOTS", |_| true, out.database > 0, out),
+        };
+        match self.shards.of_database(out.database) {
+            None => Ok(()),
+            Some(Placement::BySlot(_)) => self.to_all(out, send),
+            Some(Placement::Whole(shard)) => {
+                out.shard = shard;
+                send(out)
+            }
+        }
+    }
+
+    /// Empties some of this master's slots in all databases.
+    fn flush_slots(&self, is_meant: impl Fn(u16) -> bool, out: &mut Output<'_>) -> Result<(), String> {
+        let numbered = self.shards.of_database(1).and_then(Placement::whole);
+        self.to_all(out, |out| self.send_ranges("FLUSHSLOTS", &is_meant, numbered == Some(out.shard), out))
+    }
+
+    /// Names those of this master's slots in which the shard may have keys. In a numbered database that is any slot.
+    fn send_ranges(
         &self,
         name: &str,
         is_meant: impl Fn(u16) -> bool,
+        reaches_numbered: bool,
         out: &mut Output<'_>,
     ) -> Result<(), String> {
         let is_owned = |slot: u16| self.owned.as_ref().is_none_or(|owned| owned[usize::from(slot)]);
-        self.to_all(out, |out| {
-            let slots = self.shards.ranges(out.shard).iter().cloned().flatten();
-            let slots = Vec::from_iter(slots.filter(|slot| is_owned(*slot) && is_meant(*slot)));
-            let ends =
-                slots.chunk_by(|one, next| one + 1 == *next).flat_map(|run| [run[0], run[run.len() - 1]]);
-            let words =
-                Vec::from_iter([name.to_owned()].into_iter().chain(ends.map(|slot| slot.to_string())));
-            if slots.is_empty() { Ok(()) } else { out.send(words) }
-        })
+        let ranges = if reaches_numbered { &[ALL_SLOTS] } else { self.shards.ranges(out.shard) };
+        let slots = ranges.iter().cloned().flatten();
+        let slots = Vec::from_iter(slots.filter(|slot| is_owned(*slot) && is_meant(*slot)));
+        let ends = slots.chunk_by(|one, next| one + 1 == *next).flat_map(|run| [run[0], run[run.len() - 1]]);
+        let words = Vec::from_iter([name.to_owned()].into_iter().chain(ends.map(|slot| slot.to_string())));
+        if slots.is_empty() { Ok(()) } else { out.send(words) }
     }
+}
+
+/// The databases that a command names in its arguments.
+fn other_databases(command: &Command, args: Args<'_>) -> impl Iterator<Item = u64> + use<> {
+    let others = match command.run {
+        Run::Across(beside, _) => named(beside, args, u32::MAX),
+        _ => None,
+    };
+    others.into_iter().flatten().map(u64::from)
 }
 
 /// Quotes the command's name and the argument at `key`, but no value.

@@ -14,7 +14,7 @@ use slotcast_wire::number::parse_i64;
 
 use crate::follow::rewrite::requests::Output;
 use crate::follow::rewrite::value::{Header, WHOLE_BYTES, send_content, send_document, send_payload};
-use crate::follow::shards::Shards;
+use crate::follow::shards::Placement;
 
 /// A slice of a long command ends with the element that gives it so many bytes.
 const SLICE_BYTES: usize = 256 << 10;
@@ -34,11 +34,11 @@ fn encoded_bytes(args: Args<'_>) -> usize {
 pub fn by_key(
     name: &str,
     args: Args<'_>,
-    shards: &Shards,
+    placement: Placement<'_>,
     out: &mut Output<'_>,
 ) -> Option<Result<(), String>> {
     let mut send = |words: &[&[u8]]| {
-        out.shard = shards.of_key(words[1]);
+        out.shard = placement.of_key(words[1]);
         out.send(words)
     };
     let (first, end) = match name {
@@ -47,7 +47,7 @@ pub fn by_key(
             let added = send(&[b"SADD", args.at(2), args.at(3)]);
             return Some(added.and_then(|()| send(&[b"SREM", args.at(1), args.at(3)])));
         }
-        "json.mset" if args.len() % 3 == 1 => return Some(by_document(args, shards, out)),
+        "json.mset" if args.len() % 3 == 1 => return Some(by_document(args, placement, out)),
         "set" | "setnx" => (1, 3),
         "mset" | "msetnx" => (1, args.len()),
         "msetex" => (2, usize::try_from(number(args.at(1))?).ok()?.checked_mul(2)?.checked_add(2)?),
@@ -56,7 +56,7 @@ pub fn by_key(
     let expiry = expiry(args.from(end)).filter(|_| end <= args.len() && (end - first).is_multiple_of(2))?;
     Some((first..end).step_by(2).try_for_each(|at| {
         let (key, value) = (args.at(at), args.at(at + 1));
-        out.shard = shards.of_key(key);
+        out.shard = placement.of_key(key);
         match expiry {
             Expiry::New(deadline) => {
                 send_content(Header::new(key, deadline), &ValueRef::Bytes(value).into(), out)
@@ -68,13 +68,13 @@ pub fn by_key(
 }
 
 /// The writes of a JSON.MSET to one key stay together, because it checks all paths before it changes anything.
-fn by_document(args: Args<'_>, shards: &Shards, out: &mut Output<'_>) -> Result<(), String> {
+fn by_document(args: Args<'_>, placement: Placement<'_>, out: &mut Output<'_>) -> Result<(), String> {
     let mut requests = BTreeMap::new();
     for at in (1..args.len()).step_by(3) {
         requests.entry(args.at(at)).or_insert_with(|| vec![args.name()]).extend(args.from(at).to(3));
     }
     requests.into_iter().try_for_each(|(key, words)| {
-        out.shard = shards.of_key(key);
+        out.shard = placement.of_key(key);
         by_pieces(&words, out).unwrap_or_else(|| out.send_checked(&words))
     })
 }
