@@ -2,6 +2,7 @@
 //! one moment.
 
 pub mod calls;
+pub mod counter;
 pub mod cross_shard;
 pub mod latency;
 mod rates;
@@ -13,31 +14,11 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use parking_lot::Mutex;
 
 use crate::metrics::calls::Calls;
+use crate::metrics::counter::Counter;
 use crate::metrics::cross_shard::CrossShard;
 use crate::metrics::latency::Latencies;
 use crate::metrics::rates::Rates;
 use crate::metrics::slow::SlowLog;
-
-/// A counter that only grows (or is reset by CONFIG RESETSTAT).
-#[derive(Debug, Default)]
-pub struct Counter(AtomicU64);
-
-impl Counter {
-    /// Adds.
-    pub fn add(&self, n: u64) {
-        self.0.fetch_add(n, Relaxed);
-    }
-
-    /// The count.
-    pub fn count(&self) -> u64 {
-        self.0.load(Relaxed)
-    }
-
-    /// Back to zero.
-    pub fn reset(&self) {
-        self.0.store(0, Relaxed);
-    }
-}
 
 /// What active defragmentation does.
 #[derive(Debug, Default)]

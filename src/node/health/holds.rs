@@ -4,9 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use slotcast_topology::health::holds::{LASTING, LastingHolds};
+use slotcast_topology::health::report::LastingHolds;
 
 use crate::server::Server;
+
+/// A hold of this age is reported. One whose coordinator has died ends sooner, even with a failover.
+const LASTING: Duration = Duration::from_secs(3);
 
 /// Sets the gauges from the shards that are led here, and returns the holds that last.
 pub fn sample(server: &Server) -> Vec<LastingHolds> {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use slotcast_base::metrics::Counter;
+use slotcast_base::metrics::counter::Counter;
 use slotcast_session::context::Context;
 use slotcast_session::sampling::durations::Durations;
 use tokio::time::{Instant, sleep};

@@ -23,6 +23,8 @@ fn health_names_a_hold_until_its_deciding_shard_is_back() {
     let [mut client, mut reader, mut writer] = [(); 3].map(|()| Plain::at(&cluster, holder));
     client.says("MULTI; SET {b} 1; SET {a} 1; EXEC", "OK; QUEUED; QUEUED; [OK OK]");
     assert_eq!(figure("committed"), 1);
+    // The gauge is sampled, and may have caught that transaction's hold.
+    cluster.eventually("no hold is shown", || figure("holds") == 0);
 
     client.says("MULTI; INCR {b}; INCR {a}", "OK; QUEUED; QUEUED");
     cluster.signal(decider, "STOP");

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-use crate::metrics::Counter;
+use crate::metrics::counter::Counter;
 
 /// How an attempt has ended at the node that coordinated it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 
 use parking_lot::Mutex;
 use slotcast_base::id::NodeId;
-use slotcast_base::metrics::Counter;
+use slotcast_base::metrics::counter::Counter;
 use slotcast_base::time::{Clock, Millis};
 
 /// Who has opened a connection.

@@ -2,27 +2,11 @@
 
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
 use slotcast_base::id::{GroupId, NodeId};
 
 use crate::health::nodes::seconds;
+use crate::health::report::LastingHolds;
 use crate::health::{Case, State};
-
-/// A hold of this age is reported. One whose coordinator has died ends sooner, even with a failover.
-pub const LASTING: Duration = Duration::from_secs(3);
-
-/// The [`LASTING`] holds in one shard that wait for the same deciding shard.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LastingHolds {
-    /// The shard whose slots are held.
-    pub shard: GroupId,
-    /// The shard that knows their outcomes.
-    pub decider: GroupId,
-    /// How many slots they have together.
-    pub slots: usize,
-    /// The age of the oldest.
-    pub millis: u64,
-}
 
 impl Case<'_> {
     /// A deciding shard without a leader has a sentence of its own, which makes the cluster `down` and names the nodes to start.

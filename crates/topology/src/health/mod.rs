@@ -2,7 +2,7 @@
 //! themselves in, sentences out.
 
 mod groups;
-pub mod holds;
+mod holds;
 pub mod impact;
 pub mod import;
 pub mod loss;

@@ -7,7 +7,6 @@ use serde::{Deserialize, Serialize};
 use slotcast_base::id::{GroupId, MemberId, NodeId, TransferId};
 
 use crate::copies::Led;
-use crate::health::holds::LastingHolds;
 use crate::health::impact::Impacts;
 use crate::health::import::{Imports, Progress};
 use crate::health::settings::Settings;
@@ -67,6 +66,19 @@ pub struct Report {
     pub imports: Imports,
     /// What the troubles and remarks of its standing mean for clients.
     pub impacts: Impacts,
+}
+
+/// The holds in one shard that have lasted for seconds, and wait for the same deciding shard.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LastingHolds {
+    /// The shard whose slots are held.
+    pub shard: GroupId,
+    /// The shard that knows their outcomes.
+    pub decider: GroupId,
+    /// How many slots they have together.
+    pub slots: usize,
+    /// The age of the oldest.
+    pub millis: u64,
 }
 
 /// Consecutive slots of one shard, and what their keys take.

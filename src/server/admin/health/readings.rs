@@ -9,8 +9,8 @@ use slotcast_net::tls::certificates::Certificates;
 use slotcast_net::tls::validity::Validity;
 use slotcast_session::context::Context;
 use slotcast_session::info::exposition::DiskSpeed;
-use slotcast_topology::health::holds::LastingHolds;
 use slotcast_topology::health::impact::Impact;
+use slotcast_topology::health::report::LastingHolds;
 use tokio::time::Instant;
 
 use crate::server::admin::health::connections::{check_certificate, check_limits};
