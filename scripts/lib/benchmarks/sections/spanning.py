@@ -137,7 +137,8 @@ def measure_large(setup: Setup, name: str, case: tuple[int, dict[str, Load]], si
     """Beside the same on one shard, and beside the other clients alone."""
     clients, loads = case
     exchanges = list(map(set_many, range(clients)))
-    runs = {side: (sides[side].target, exchanges) for side in sides} | {WITHOUT: (sides[THREE_SHARDS].target, [])}
+    runs = {side: (sides[side].target, exchanges) for side in sides}
+    runs[WITHOUT] = (sides[THREE_SHARDS].target, [])
     for side in sides.values():
         fill(setup, side.target, READ_KEYS)
     samples = take_turns(setup.rounds, runs, lambda side, _: run_large(setup, *runs[side], loads))
