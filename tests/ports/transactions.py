@@ -115,6 +115,8 @@ def play(seed: int, database: int, ports: tuple[int, int], peer: str) -> Outcome
         assert all(reply.kind != "-" for reply in setup), setup
         replies = converse(client, other, itertools.islice(generator.steps(), STEPS))
         data = stored(other, generator.all_keys())
+        # A write removes the keys that have expired, whose notifications might otherwise come too late.
+        client.ask("DEL", *generator.all_keys())
         client.ask_all(marks)
         return Outcome(replies, data, heard(subscriber))
 
