@@ -22,7 +22,10 @@ LEADER = 1
 def make_leader_master(cluster, shards):
     """The Sentinels keep the winner of the first election for as long as it serves."""
     nodes = {cluster.standalone_port(node): node for node in range(1, cluster.nodes + 1)}
-    named = lambda: nodes[int(ask(cluster.sentinel_port(LEADER), "SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster")[1])]
+
+    def named():
+        return nodes[int(ask(cluster.sentinel_port(LEADER), "SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster")[1])]
+
     cluster.wait_all_home(shards)
     if (master := named()) != LEADER:
         cluster.restart(master)

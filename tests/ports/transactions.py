@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable
 from functools import partial
 from typing import NamedTuple
 
-from across_slots import DAY_S, FAMILIES, LATER_MS, OF_ANY_KEY, OF_WHOLE_DATABASES, UNLIKE_REDIS, VALUES, Generator, Request, templates
+from across_slots import DAY_S, FAMILIES, LATER_MS, OF_ANY_KEY, OF_WHOLE_DATABASES, VALUES, Generator, Request, templates
 from harness import wait
 from mixes import TAGS
 from pipelines import difference
