@@ -44,6 +44,8 @@ pub enum Outcome {
 pub struct Client {
     pub number: usize,
     pub kind: Kind,
+    /// Its connections select this one.
+    pub database: u32,
     pub rng: SmallRng,
     pub trace: Trace,
     pub doors: Doors,
@@ -60,12 +62,18 @@ impl Client {
         let rng = SmallRng::seed_from_u64(seed.wrapping_mul(101).wrapping_add(number as u64));
         let connections: Vec<_> = doors.lock().iter().map(|_| None).collect();
         let (kind, at, cache) = (Kind::Cluster, number % connections.len(), Cache::new());
-        Client { number, kind, rng, trace, doors, patience: PATIENCE, connections, at, cache }
+        Client { number, kind, database: 0, rng, trace, doors, patience: PATIENCE, connections, at, cache }
     }
 
     /// The same client as one of another kind.
     pub fn of_kind(self, kind: Kind) -> Client {
         Client { kind, ..self }
+    }
+
+    /// The same client in a database. For any but 0 it becomes a plain one, unless it is.
+    pub fn in_database(self, database: u32) -> Client {
+        let kind = if database > 0 && !self.kind.is_plain() { Kind::Plain } else { self.kind };
+        Client { kind, database, ..self }
     }
 
     /// The node that it asks first.
@@ -118,7 +126,7 @@ impl Client {
         if self.connections[node].is_none() {
             let door = self.doors.lock()[node].clone().ok_or(None)?;
             self.connections[node] =
-                Some(Connection::new(door.connect(self.kind.port()), self.kind, request));
+                Some(Connection::new(door.connect(self.kind.port()), self.kind, self.database, request));
         }
         let Some(count) = self.connections[node].as_mut().and_then(|there| there.send(request)) else {
             self.disconnect(node);

@@ -76,8 +76,11 @@ pub struct Connection {
 
 impl Connection {
     /// One that is set up for requests like `first`.
-    pub fn new(stream: Stream, kind: Kind, first: &Request) -> Connection {
+    pub fn new(stream: Stream, kind: Kind, database: u32, first: &Request) -> Connection {
         let mut connection = Connection { stream, settings: 0, watches: false, is_readonly: false };
+        if database > 0 {
+            connection.set(&["SELECT", &database.to_string()]);
+        }
         if !kind.tracks() {
             return connection;
         }

@@ -66,7 +66,8 @@ pub struct Faults {
     rng: SmallRng,
     nodes: usize,
     shards: u32,
-    next: u64,
+    /// When the next fault comes (ms).
+    pub next: u64,
     open: Vec<(u64, Remedy)>,
     /// By how much clocks may be wrong (ms).
     pub skew: u64,

@@ -35,6 +35,7 @@ mod setting;
 mod story;
 mod tally;
 mod trace;
+mod transfers;
 mod wire;
 mod workload;
 mod world;
@@ -163,6 +164,10 @@ fn broken_rules_of_the_server_are_noticed() {
     let words = |name| match name {
         "fence-removed" => "a request of a frozen node",
         "closed-client-kept" => "a request of a closed client",
+        "ignore-holds" | "release-without-asking" | "late-commit" | "record-forgotten" => {
+            invariants::atomic::WORDS
+        }
+        "no-recovery" => "keys stay held",
         _ => "",
     };
     assert_eq!(rules.filter(|(name, _)| !is_noticed(Broken::Server(name), words(*name))).count(), 0);

@@ -13,11 +13,12 @@ use slotcast_base::id::GroupId;
 use crate::client::Client;
 use crate::connection::Request;
 use crate::invariants::health::{PATIENCE, recover};
-use crate::invariants::near;
 use crate::invariants::staleness::Weather;
+use crate::invariants::{atomic, near};
 use crate::near::{Near, keep_using};
 use crate::node::{MISSING_COPIES, NODES, address};
 use crate::story::REST;
+use crate::transfers::Transfers;
 use crate::workload::{CLIENTS, OBJECTS, Records, command, key, work};
 use crate::world::World;
 
@@ -33,7 +34,13 @@ const FAILOVER: u64 = 5_000;
 const ROUNDS: usize = 40;
 
 /// Lets it happen, and looks at the caches; what came of it in words. `None`: they do not find together.
-pub fn tell(world: &mut World, seed: u64, records: &Records, caches: &[Near]) -> Option<String> {
+pub fn tell(
+    world: &mut World,
+    seed: u64,
+    records: &Records,
+    transfers: &Transfers,
+    caches: &[Near],
+) -> Option<String> {
     let mut rng = SmallRng::seed_from_u64(seed ^ 0x10_5e);
     let stop = Arc::new(AtomicBool::new(false));
     world.staleness.set_weather(Weather::Mended);
@@ -43,8 +50,10 @@ pub fn tell(world: &mut World, seed: u64, records: &Records, caches: &[Near]) ->
         let client = client(70 + near.number);
         world.spawn(keep_using(near.clone(), client, records.clone(), stop.clone()))
     });
-    let clients: Vec<_> = workers.chain(users).collect();
-    world.step_until(rng.random_range(WORK), |_| false);
+    let clients: Vec<_> = workers.chain(users).chain(transfers.start(world, seed, &stop)).collect();
+    let work = rng.random_range(WORK);
+    transfers.expect_fault(world.now + work);
+    world.step_until(work, |_| false);
 
     let spared = rng.random_bool(0.75).then(|| rng.random_range(0..NODES));
     if let Some(spared) = spared {
@@ -54,6 +63,7 @@ pub fn tell(world: &mut World, seed: u64, records: &Records, caches: &[Near]) ->
     stop.store(true, Ordering::Relaxed);
     let dead: Vec<usize> = (0..NODES).filter(|node| Some(*node) != spared).collect();
     dead.iter().for_each(|node| world.cut_power(*node));
+    transfers.bank.excuse_losses();
     world.replicas.lost();
     world.staleness.lost();
     world.step_until(rng.random_range(1..500), |_| false);
@@ -79,6 +89,7 @@ pub fn tell(world: &mut World, seed: u64, records: &Records, caches: &[Near]) ->
     overtake(world, seed)?;
     world.step_until(REST, |_| false);
     let held = near::check(world, caches, seed);
+    atomic::check(world, transfers, seed);
     Some(format!("together after {recovery} ms with {spared:?} spared and {away:?} away, {held} near"))
 }
 

@@ -15,7 +15,9 @@ use crate::full;
 use crate::invariants::health::{PATIENCE, come_to_rest, recover};
 use crate::invariants::linearizable::Pair;
 use crate::invariants::staleness::{Counts, Weather};
-use crate::invariants::{acknowledged, caches, expiry, linearizable, near, once, owners, ports, replicas};
+use crate::invariants::{
+    acknowledged, atomic, caches, expiry, linearizable, near, once, owners, ports, replicas,
+};
 use crate::machines::Durability;
 use crate::near::{KINDS, LATE, Near, follow, keep_using};
 use crate::setting::{
@@ -23,6 +25,7 @@ use crate::setting::{
 };
 use crate::tally::{Tallies, count};
 use crate::trace::Trace;
+use crate::transfers::Transfers;
 use crate::wire::Lie;
 use crate::workload::{CLIENTS, Records, read_loyally, work};
 use crate::world::World;
@@ -36,6 +39,27 @@ const CALM: u64 = 500;
 const CATCHING_UP: u64 = 600;
 /// Long enough for every key's time to live to be over, every push to arrive, every write to be on the disks (ms).
 pub const REST: u64 = 1_200;
+
+/// What the clients of a run have done and seen.
+struct Work {
+    /// By database. Both have keys of the same names.
+    records: [Records; 2],
+    tallies: Tallies,
+    transfers: Transfers,
+}
+
+impl Work {
+    fn new(layout: Layout) -> Work {
+        Work { records: Default::default(), tallies: Tallies::default(), transfers: Transfers::new(layout) }
+    }
+
+    /// Allows the next phase its keys without a deadline. A full cache has room for them in one database.
+    fn make_room(&self, seed: u64) {
+        let room = full::room_for_kept(seed);
+        self.records[0].limit_kept(room);
+        self.records[1].limit_kept(room.map(|_| 0));
+    }
+}
 
 /// Runs a seed; what it did in one line, or what went wrong and the events before. To be called on a new thread.
 pub fn tell(seed: u64, lie: Option<Lie>, trace: &Trace) -> Result<String, String> {
@@ -71,10 +95,10 @@ fn endure(world: &mut World, seed: u64) -> Option<String> {
         Some(Prelude::Absence) => absence::tell(world, seed)?,
         _ => "no prelude".into(),
     };
-    let (records, stop) = (Records::default(), Arc::new(AtomicBool::new(false)));
-    let tallies = Tallies::default();
-    records.limit_kept(full::room_for_kept(seed));
-    let (caches, clients) = begin_work(world, seed, (&records, &tallies), &stop);
+    let work = Work::new(world.layout);
+    let stop = Arc::new(AtomicBool::new(false));
+    work.make_room(seed);
+    let (caches, clients) = begin_work(world, seed, &work, &stop);
     world.staleness.set_weather(Weather::Calm);
     world.step_until(CALM, |_| false);
     world.staleness.set_weather(Weather::Storm);
@@ -84,12 +108,14 @@ fn endure(world: &mut World, seed: u64) -> Option<String> {
     if let Some((fault, victims)) = disk_fault(seed).filter(|_| world.durability() != Durability::Memory) {
         first = format!("{first}, {}", bad_disks::tell(world, seed, fault, victims)?);
     }
-    records.limit_kept(full::room_for_kept(seed));
+    work.make_room(seed);
     let mut faults = Faults::new(seed);
     let end = world.now + CHAOS;
     while world.now < end {
         faults.step(world);
+        work.transfers.expect_fault(faults.next);
         world.step();
+        atomic::report(world, &work.transfers);
     }
     world.trace.note("all is mended".into());
     world.staleness.set_weather(Weather::Mended);
@@ -103,36 +129,38 @@ fn endure(world: &mut World, seed: u64) -> Option<String> {
     world.step_until(CALM, |_| false);
     stop.store(true, Ordering::Relaxed);
     let evicted = full::check(world, seed);
-    let mut idle = Vec::new();
-    for client in clients {
-        match world.wait_for(client, PATIENCE) {
-            Some(client) => idle.push(client),
-            None => world.trace.violation("a client waits for ever".into()),
-        }
-    }
+    let idle = end_work(world, clients);
     world.step_until(REST, |_| false);
     expiry::check(world);
     let tracked = caches::check(world, idle, seed);
     let near = near::check(world, &caches, seed);
     let after = lose_all_power(world, seed)?;
-    acknowledged::check(world, &records, seed);
+    for (database, records) in (0..).zip(&work.records) {
+        acknowledged::check(world, records, database, seed);
+    }
     come_to_rest(world);
     replicas::check(world);
     owners::check(world);
     // It writes, and so ends the rest.
-    let counted = once::check(world, &tallies, seed);
+    let counted = once::check(world, &work.tallies, seed);
+    let moved = atomic::check(world, &work.transfers, seed);
     ports::check(world);
     let pair = Pair { mended, skew: faults.skew, round_trip: world.round_trip, evicts: full::is_full(seed) };
-    linearizable::check(&records, &pair, &world.trace);
+    for records in &work.records {
+        linearizable::check(records, &pair, &world.trace);
+    }
 
+    let records = &work.records[0];
     let outage = match world.durability() {
-        Durability::Quorum if world.layout == Layout::Usual => outage::tell(world, seed, &records, &caches)?,
+        Durability::Quorum if world.layout == Layout::Usual => {
+            outage::tell(world, seed, records, &work.transfers, &caches)?
+        }
         _ => "nothing lost".into(),
     };
 
     let ((calls, unknown), (installed, compared)) = (records.counts(), world.replicas.counts());
     Some(format!(
-        "{:?}, {first}, {counted}, {} faults, {}, {calls} calls ({unknown} without an answer), {} leaderships, {installed} snapshots, \
+        "{:?}, {first}, {counted}, {moved}, {} faults, {}, {calls} calls ({unknown} without an answer), {} leaderships, {installed} snapshots, \
          {evicted} evicted, {compared} digests, {tracked} tracked values, {near} near, {}, healthy after {recovery} ms, {after}, {outage}",
         world.layout,
         faults.count,
@@ -146,17 +174,22 @@ fn endure(world: &mut World, seed: u64) -> Option<String> {
 fn begin_work(
     world: &World,
     seed: u64,
-    (records, tallies): (&Records, &Tallies),
+    Work { records: [records, numbered], tallies, transfers }: &Work,
     stop: &Arc<AtomicBool>,
 ) -> (Vec<Near>, Vec<JoinHandle<Client>>) {
     let client = |number| Client::new(number, seed, world.doors.clone(), world.trace.clone());
     let kind = |number| match number {
         0 | 2 | 4 => Kind::Cluster,
-        1 => Kind::PlainTracking,
+        1 | 5 => Kind::PlainTracking,
         _ => Kind::Plain,
     };
-    let workers = (0..CLIENTS)
-        .map(|number| world.spawn(work(client(number).of_kind(kind(number)), records.clone(), stop.clone())));
+    let worker = |number, database, records: &Records| {
+        let client = client(number).of_kind(kind(number)).in_database(database);
+        world.spawn(work(client, records.clone(), stop.clone()))
+    };
+    let workers = (0..CLIENTS - 1).map(|number| worker(number, 0, records));
+    // At different nodes. Their numbers name the slots of their keys, which are theirs alone in that database.
+    let workers = workers.chain([3, 5].map(|number| worker(number, 1, numbered)));
     let counters = (0..world.layout.nodes())
         .map(|node| world.spawn(count(client(20 + node), world.layout, tallies.clone(), stop.clone())));
     let readers = (CLIENTS..CLIENTS + world.layout.nodes())
@@ -171,9 +204,22 @@ fn begin_work(
     });
     let filler = full::is_full(seed).then(|| world.spawn(full::fill(client(50), stop.clone())));
     let visitor = world.spawn(ports::visit(client(60), stop.clone()));
-    let clients =
-        workers.chain(counters).chain(readers).chain(users).chain(filler).chain([visitor]).collect();
+    let tellers = transfers.start(world, seed, stop);
+    let clients = workers.chain(counters).chain(readers).chain(users).chain(tellers);
+    let clients = clients.chain(filler).chain([visitor]).collect();
     (caches, clients)
+}
+
+/// Waits for the clients, which have been told to stop.
+fn end_work(world: &mut World, clients: Vec<JoinHandle<Client>>) -> Vec<Client> {
+    let mut idle = Vec::new();
+    for client in clients {
+        match world.wait_for(client, PATIENCE) {
+            Some(client) => idle.push(client),
+            None => world.trace.violation("a client waits for ever".into()),
+        }
+    }
+    idle
 }
 
 /// How many migrations of slots have ended, and how many of them well.

@@ -12,6 +12,7 @@ use slotcast_wire::slot::slot_of;
 use crate::client::{Client, Outcome};
 use crate::connection::Request;
 use crate::invariants::linearizable::{Field, Op, Timed};
+use slotcast_verify::bank;
 use slotcast_verify::linearizability::Call;
 
 /// Objects that all clients work on.
@@ -104,6 +105,7 @@ pub fn probe(client: usize) -> Request {
 pub fn slots() -> Vec<u16> {
     let objects = (0..OBJECTS).map(|object| key(object, 0));
     let objects = objects.chain((0..FILLER_TAGS).map(|tag| filler_key(tag, 0)));
+    let objects = objects.chain(bank::tags());
     objects.chain((0..CLIENTS).map(|client| kept_key(client, 0))).map(|key| slot_of(key.as_bytes())).collect()
 }
 

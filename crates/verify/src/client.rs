@@ -304,7 +304,7 @@ pub fn outcome(replies: Vec<Frame>) -> Outcome {
 }
 
 /// Whether to try again is of use.
-fn is_passing(error: &str) -> bool {
+pub fn is_passing(error: &str) -> bool {
     let code = error.split(' ').next().unwrap_or_default();
     error == "no connection"
         || ["MOVED", "ASK", "TRYAGAIN", "CLUSTERDOWN", "LOADING", "NOREPLICAS"].contains(&code)

@@ -33,6 +33,7 @@ mod records;
 mod report;
 mod slots;
 mod source;
+mod transfers;
 mod workload;
 
 use std::net::SocketAddr;
@@ -44,6 +45,7 @@ use std::time::Duration;
 use clap::Parser;
 use rand::RngExt;
 use rand::rngs::SmallRng;
+use slotcast_verify::bank::Bank;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::{JoinHandle, LocalSet, spawn_local};
 
@@ -233,6 +235,8 @@ async fn verify_nodes(flags: &Flags, seed: u64) -> Result<bool, String> {
         }
     };
     let mut tasks = start_clients(flags, &nodes, seed, caches.as_ref(), &records, &stop);
+    let bank = Bank::new("", flags.shards == Some(1));
+    tasks.extend(transfers::start(&bank, &nodes, seed, &stop));
     let gauge = flags.full.as_ref().map(|_| Gauge::default());
     if let Some(gauge) = &gauge {
         tasks.extend(nodes.iter().map(|node| spawn_local(gauge.clone().watch(*node, stop.clone()))));
@@ -247,7 +251,8 @@ async fn verify_nodes(flags: &Flags, seed: u64) -> Result<bool, String> {
         gauge.filled().await;
     }
     workload::finish(&stop, tasks).await?;
-    let mut findings = look(&records, Client::new(u16::MAX, nodes, seed)).await;
+    let mut findings = look(&records, Client::new(u16::MAX, nodes.clone(), seed)).await;
+    findings.torn = transfers::check(&bank, &nodes).await;
     findings.other.extend(broke_off);
     findings.other.extend(gauge.as_ref().and_then(Gauge::violation));
     let freshness = match caches {
@@ -256,7 +261,7 @@ async fn verify_nodes(flags: &Flags, seed: u64) -> Result<bool, String> {
     };
     findings.stale.extend(freshness.iter().flat_map(Freshness::violations));
     report::print_faults(&past);
-    print_summary(&records, &findings);
+    print_summary(&records, &bank, &findings);
     gauge.iter().for_each(Gauge::print);
     freshness.iter().for_each(Freshness::print);
     if !findings.is_empty() {
@@ -419,7 +424,7 @@ fn make_folder(folder: &Path) -> Result<(), String> {
     std::fs::create_dir_all(folder).map_err(|error| format!("{}: {error}", folder.display()))
 }
 
-fn print_summary(records: &Records, findings: &Findings) {
+fn print_summary(records: &Records, bank: &Bank, findings: &Findings) {
     records.look(|seen| {
         println!(
             "{} operations, {} refused, {} of unknown outcome; {} keys' histories checked, {} keys written once",
@@ -433,6 +438,7 @@ fn print_summary(records: &Records, findings: &Findings) {
             println!("  {count} x {error}");
         }
     });
+    println!("{}; violations: {}", bank.summary(), findings.torn.len());
     println!(
         "acknowledged writes lost: {}; linearizability violations: {} keys; undecided: {}",
         findings.lost.len(),

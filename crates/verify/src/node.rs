@@ -91,6 +91,8 @@ pub struct Node {
     pub moved: Cell<bool>,
     /// Its `cluster-election-timeout` from its next start on, if that is not the default.
     pub election_timeout: Cell<Option<u32>>,
+    /// The newest format version that it understands from its next start on, if that is not its binary's.
+    pub version: Cell<Option<u16>>,
     /// Where near caches reach it.
     pub cache_address: SocketAddr,
     /// Its directory.
@@ -131,6 +133,7 @@ impl Node {
             address,
             moved: Cell::new(false),
             election_timeout: Cell::new(None),
+            version: Cell::new(None),
             cache_address,
             dir,
             log,
@@ -194,6 +197,7 @@ impl Node {
             }
             None => Command::new("env"),
         };
+        command.args(self.version.get().map(|version| format!("SLOTCAST_VERSION={version}")));
         if let Some(disk) = &self.bad_disk {
             command.args(disk.environment().map(|(name, value)| format!("{name}={value}")));
         }

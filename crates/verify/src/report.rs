@@ -28,6 +28,8 @@ pub struct Findings {
     pub lost: Vec<String>,
     /// What caches served or kept too long.
     pub stale: Vec<String>,
+    /// What was wrong with the transactions over several shards.
+    pub torn: Vec<String>,
     /// Whatever else must not be.
     pub other: Vec<String>,
 }
@@ -52,7 +54,7 @@ impl Findings {
 
     /// Whether anything is wrong.
     pub fn is_empty(&self) -> bool {
-        let lists = [&self.broken, &self.undecided, &self.lost, &self.stale, &self.other];
+        let lists = [&self.broken, &self.undecided, &self.lost, &self.stale, &self.torn, &self.other];
         lists.iter().all(|list| list.is_empty())
     }
 
@@ -71,6 +73,7 @@ impl Findings {
             ("lost", &self.lost),
             ("undecided", &self.undecided),
             ("stale", &self.stale),
+            ("transfers", &self.torn),
             ("also", &self.other),
         ];
         for (title, list) in lists {

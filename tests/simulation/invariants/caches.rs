@@ -12,7 +12,7 @@ pub fn check(world: &mut World, idle: Vec<Client>, seed: u64) -> usize {
         let beliefs = std::mem::take(&mut client.cache);
         count += beliefs.len();
         let (doors, trace, number) = (world.doors.clone(), world.trace.clone(), client.number);
-        let reader = Client::new(100 + number, seed, doors, trace.clone());
+        let reader = Client::new(100 + number, seed, doors, trace.clone()).in_database(client.database);
         let checked = world.spawn(async move {
             let mut reader = reader;
             for (key, (node, believed)) in beliefs {

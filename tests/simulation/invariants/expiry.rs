@@ -9,7 +9,7 @@ pub fn check(world: &World) {
     for (number, node) in world.nodes().iter().enumerate() {
         let Some(node) = node else { continue };
         for (group, keyspace) in &*node.server.context.keyspaces.load_full() {
-            let kept = keyspace.usage().volatile;
+            let kept = keyspace.databases().map(|database| database.usage().volatile).sum::<i64>();
             if kept != 0 {
                 world
                     .trace

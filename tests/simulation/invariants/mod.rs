@@ -1,6 +1,7 @@
 //! What must hold, a file each: some of it in every millisecond of a run, the rest once all is mended and at rest.
 
 pub mod acknowledged;
+pub mod atomic;
 pub mod caches;
 pub mod disks;
 pub mod expiry;

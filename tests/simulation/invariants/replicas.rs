@@ -56,7 +56,7 @@ impl Replicas {
         group: GroupId,
         (term, index): (u64, u64),
         entry: u64,
-        keyspace: &Keyspace,
+        keyspace: &Arc<Keyspace>,
     ) {
         // Not the entry: keys that expire together stand in it in the order of a randomly seeded hash table.
         self.trace.note(format!("node {node} applies {group} {index}"));
@@ -96,8 +96,11 @@ impl Replicas {
     }
 
     /// The keys of a copy as one number.
-    pub fn digest(&self, keyspace: &Keyspace) -> u64 {
-        self.slots.iter().fold(0, |sum, slot| sum.wrapping_mul(31).wrapping_add(digest(keyspace, *slot)))
+    pub fn digest(&self, keyspace: &Arc<Keyspace>) -> u64 {
+        // Copies differ in which empty databases they have.
+        let databases = keyspace.databases().filter(|database| database.usage().keys > 0);
+        let digests = databases.flat_map(|database| self.slots.iter().map(|slot| digest(database, *slot)));
+        digests.fold(0, |sum, digest| sum.wrapping_mul(31).wrapping_add(digest))
     }
 
     /// Snapshots installed, and comparisons made.

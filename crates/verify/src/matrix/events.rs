@@ -11,7 +11,7 @@ use tokio::time::sleep;
 use crate::connection::ask;
 use crate::disk::fail_syncs;
 use crate::disk_trial::{self, DiskFault, MIN_FAULT};
-use crate::matrix::fleet::{Fleet, NODES_PER_ZONE};
+use crate::matrix::fleet::{Fleet, NODES_PER_ZONE, RELEASED_VERSION};
 use crate::matrix::health;
 use crate::matrix::link::{Link, words};
 use crate::matrix::scene::{Case, HANG, Harm, LANE_SLOTS, progress};
@@ -53,6 +53,7 @@ impl Director<'_> {
         let mut victims = match event {
             Event::None | Event::Backup | Event::Import => Vec::new(),
             Event::Slowdisk | Event::Hungdisk | Event::Nospace => vec![leader, fleet.follower().await?],
+            Event::Upgrade => fleet.members(),
             Event::Add => vec![fleet.nodes.len() - 1],
             Event::Reshard => vec![leader],
             // There is no replica to rebuild at a relaying node, and it gains one if the leader leaves.
@@ -81,6 +82,9 @@ impl Director<'_> {
             }
             progress(self.cases).await;
         }
+        if event == Event::Upgrade {
+            self.await_new_version().await?;
+        }
         if let Some(fault) = event.disk_fault() {
             self.spoil_all_disks(fault).await?;
         }
@@ -95,8 +99,9 @@ impl Director<'_> {
     async fn hit(&self, event: Event, victim: usize) -> Result<(), String> {
         match event {
             Event::None | Event::Backup | Event::Import => Ok(()),
-            Event::Kill | Event::Stop => {
-                self.end(victim, event == Event::Stop).await?;
+            Event::Kill | Event::Stop | Event::Upgrade => {
+                self.end(victim, event != Event::Kill).await?;
+                self.fleet.nodes[victim].version.set(None);
                 self.others_serve().await;
                 self.start(victim)
             }
@@ -114,6 +119,21 @@ impl Director<'_> {
             Event::Reshard => self.reshard(victim).await,
             Event::Rebuild => self.rebuild(victim).await,
         }
+    }
+
+    async fn await_new_version(&self) -> Result<(), String> {
+        let old = format!("cluster_version:{RELEASED_VERSION}\r");
+        for node in &self.fleet.nodes {
+            let is_raised = async || {
+                let info = ask(node.address, &["CLUSTER", "INFO"], HANG).await?;
+                (!String::from_utf8_lossy(info.as_bytes()?).contains(&old)).then_some(())
+            };
+            self.fleet.until("the cluster's version is not raised", is_raised).await?;
+        }
+        self.fleet.scene.has_old_nodes.set(false);
+        *self.fleet.scene.phase.borrow_mut() = "after the upgrade".into();
+        progress(self.cases).await;
+        Ok(())
     }
 
     async fn others_serve(&self) {

@@ -32,6 +32,8 @@ const SETTLING: Duration = Duration::from_secs(90);
 const POLL: Duration = Duration::from_millis(50);
 /// Replicas of a shard.
 pub const REPLICAS: usize = 3;
+/// The format version that nodes understand before [`Event::Upgrade`].
+pub const RELEASED_VERSION: u16 = 7;
 
 /// Where nodes run.
 pub struct Site<'a> {
@@ -74,6 +76,7 @@ impl Fleet {
             let launch = Launch { server: site.server.into(), flags: Vec::new(), faketime: None };
             let mut node = Node::new(index, site.port, folder, site.network.is_some(), launch);
             node.launch.flags = flags(setup, index, node.address);
+            node.version.set((setup.event == Event::Upgrade).then_some(RELEASED_VERSION));
             if setup.event.disk_fault().is_some() {
                 node.use_bad_disk();
             }

@@ -50,6 +50,8 @@ pub struct Link {
     greeting: Vec<Vec<String>>,
     /// Whether it blocks, subscribes or tracks: any event may close such a connection, to make it follow its keys.
     is_standing: bool,
+    /// Whether it sends transactions that only upgraded nodes take.
+    spans_shards: bool,
     /// Words of errors that its workload provokes.
     expected: &'static [&'static str],
     /// Pushes that came before a reply.
@@ -73,6 +75,7 @@ impl Link {
             opened_at: vec![Instant::now(); case.scene.nodes.len()],
             greeting,
             is_standing: false,
+            spans_shards: false,
             expected: &[],
             pushes: Vec::new(),
         }
@@ -96,6 +99,11 @@ impl Link {
     /// The same client with a standing request.
     pub fn standing(self) -> Link {
         Link { is_standing: true, ..self }
+    }
+
+    /// The same client, which takes CROSSSLOT as a refusal while any node is of the earlier version.
+    pub fn spanning_shards(self) -> Link {
+        Link { spans_shards: true, ..self }
     }
 
     /// The same client, which takes these errors as refusals.
@@ -203,6 +211,7 @@ impl Link {
             return vec![Outcome::Refused; requests.len()];
         };
         let (was_starting, had_recovered) = (self.is_starting(), self.case.scene.has_recovered.get());
+        let may_be_too_new = self.spans_shards && self.case.scene.has_old_nodes.get();
         let (began, mut replies) = (Instant::now(), Vec::new());
         let exchange = async {
             // A node that closes the connection may have answered some.
@@ -229,10 +238,22 @@ impl Link {
         let was_good = self.case.scene.harm_since(began) == Some(Harm::Denied);
         let may_fail = self.case.scene.has_failure() && !had_recovered && !was_good;
         let may_load = (was_starting || self.is_starting()) && !was_good;
-        let judge = |(reply, words): (Frame, &Vec<String>)| self.judge(reply, &words[0], may_load, may_fail);
+        let judge = |(reply, words): (Frame, &Vec<String>)| match reply.as_error() {
+            Some(error) if may_be_too_new && error.contains("CROSSSLOT") => Outcome::Refused,
+            _ => self.judge(reply, &words[0], may_load, may_fail),
+        };
         let mut outcomes: Vec<Outcome> = replies.into_iter().zip(requests).map(judge).collect();
         outcomes.resize(requests.len(), rest);
         outcomes
+    }
+
+    /// Writes requests to the connection that it has, and closes that after so long without having read a reply.
+    pub async fn abandon(&mut self, requests: &[Vec<String>], after: Duration) {
+        if let Some(mut connection) = self.connections[self.node].take()
+            && connection.write(requests).await.is_ok()
+        {
+            sleep(after).await;
+        }
     }
 
     fn is_starting(&self) -> bool {
@@ -249,7 +270,7 @@ impl Link {
         if scene.has_failure() {
             return Outcome::Unknown;
         }
-        let leaves = matches!(scene.setup.event, Event::Stop | Event::Remove)
+        let leaves = matches!(scene.setup.event, Event::Stop | Event::Upgrade | Event::Remove)
             && scene.victims.borrow().contains(&self.node);
         if !(leaves || was_starting || self.is_standing && scene.has_begun()) {
             self.case.fail(format!("node {} closes a connection", self.node + 1));

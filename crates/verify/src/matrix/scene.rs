@@ -9,19 +9,19 @@ use std::time::{Duration, Instant};
 
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
-use slotcast_wire::slot::slot_of;
+use slotcast_verify::bank;
 use tokio::time::sleep;
 
-use crate::matrix::setup::{Setup, State};
+use crate::matrix::setup::{Event, Setup, State};
 
 /// A client that gets no reply, or makes no progress, for so long hangs. The server's own timeouts are five seconds at most.
 pub const HANG: Duration = Duration::from_secs(30);
 /// Between two looks at a condition.
 pub const GLANCE: Duration = Duration::from_millis(20);
-/// Workloads spread their keys over lanes. Each has a hash tag in another quarter of the slots.
-pub const LANES: usize = 4;
+/// Workloads spread their keys over lanes. Each has the hash tag of a bank's branch, so all meet the slots that transfers hold.
+pub const LANES: usize = bank::BRANCHES;
 /// The slots of the lanes' tags: in the first shard, and in each other one if there are three or four.
-pub const LANE_SLOTS: [std::ops::Range<u16>; LANES] = [100..200, 6000..6100, 9000..9100, 14000..14100];
+pub const LANE_SLOTS: [std::ops::Range<u16>; LANES] = bank::BRANCH_SLOTS;
 /// Keys and channels begin so.
 pub const PREFIX: &str = "app:";
 /// The near caches' keys begin so instead. The restricted user may use no others than these two kinds.
@@ -71,6 +71,8 @@ pub struct Scene {
     pub is_put_to_the_test: Cell<bool>,
     /// The nodes are well again after a failure, and every client has got on. Later requests may get no error.
     pub has_recovered: Cell<bool>,
+    /// Some node may not know yet that all understand the newest format version.
+    pub has_old_nodes: Cell<bool>,
     /// Since when the nodes are at rest. `None`: an event is under way.
     pub calm_since: Cell<Option<Instant>>,
     /// Until when clients hurry.
@@ -91,11 +93,8 @@ pub struct Scene {
 
 impl Scene {
     pub fn new(setup: Setup, nodes: Vec<SocketAddr>, node_library: PathBuf, seed: u64) -> Scene {
-        let tag = |slots: std::ops::Range<u16>| {
-            let mut tags = (0..u32::MAX).map(|number| number.to_string());
-            tags.find(|tag| slots.contains(&slot_of(tag.as_bytes()))).unwrap_or_default()
-        };
         Scene {
+            has_old_nodes: Cell::new(setup.event == Event::Upgrade),
             setup,
             buffered: RefCell::new(vec![0; nodes.len()]),
             nodes,
@@ -112,7 +111,7 @@ impl Scene {
             rush: Cell::new(Instant::now()),
             phase: RefCell::new("before the event".into()),
             is_over: Cell::new(false),
-            tags: LANE_SLOTS.map(tag),
+            tags: bank::tags(),
             rng: RefCell::new(SmallRng::seed_from_u64(seed)),
         }
     }
@@ -180,6 +179,11 @@ impl Scene {
         let longest = if is_rushed { RUSH } else { self.sizes(lane).1 };
         let pause = self.rng.borrow_mut().random_range(Duration::ZERO..longest);
         sleep(pause).await;
+    }
+
+    /// A seed for a client's own choices.
+    pub fn draw(&self) -> u64 {
+        self.rng.borrow_mut().random()
     }
 
     /// The index of the node that a cluster names by this address.

@@ -8,7 +8,7 @@ use crate::matrix::setup::{Event, Setup, State, Way, word};
 use crate::matrix::workloads::{WORKLOADS, Workload};
 
 /// The gate's selection. It has every value at least once.
-const GATE: [&str; 20] = [
+const GATE: [&str; 21] = [
     "single-stop-db-huge",
     "journal-kill-full-user",
     "journal-disk-db",
@@ -21,10 +21,11 @@ const GATE: [&str; 20] = [
     "leader-remove-db-early",
     "leader-rebuild-user-gaps",
     "follower-stop-db-user",
+    "follower-upgrade-shards-sums-transfers",
     "follower-disk",
     "follower-add-shards-full",
     "follower-zone-shards",
-    "relay-backup-db",
+    "relay-backup-shards-db",
     "relay-none-huge",
     "relay-kill-shards",
     "sentinel-cutoff-early",
@@ -151,7 +152,7 @@ mod tests {
     fn the_gate_has_every_value() {
         let values = |runs: &[Run]| runs.iter().flat_map(Run::cells).flatten().collect::<BTreeSet<_>>();
         let all = values(&possible());
-        assert_eq!(all.len(), 7 + 15 + 2 * 7 + WORKLOADS.len());
+        assert_eq!(all.len(), 7 + 16 + 2 * 7 + WORKLOADS.len());
         assert_eq!(values(&select(&[]).unwrap()), all);
     }
 

@@ -41,6 +41,8 @@ pub enum Event {
     Kill,
     /// SIGTERM, and a restart.
     Stop,
+    /// The same for each node in turn. They begin with the last released format version, and come back with the newest.
+    Upgrade,
     /// A partition from the other nodes. Clients still reach it.
     Cutoff,
     /// Among six nodes, it hears none of the others, although its own packets reach them.
@@ -98,6 +100,7 @@ impl Event {
             self,
             Event::None
                 | Event::Stop
+                | Event::Upgrade
                 | Event::Add
                 | Event::Remove
                 | Event::Reshard
@@ -137,7 +140,7 @@ pub struct Setup {
 }
 
 impl Setup {
-    /// All that are possible, in a fixed order, but for partial partitions.
+    /// All that are possible, in a fixed order, but for partial partitions. Upgrades take long, and come only by one way in.
     pub fn all() -> Vec<Setup> {
         let states = State::value_variants();
         let mut all = Vec::new();
@@ -150,6 +153,7 @@ impl Setup {
             }
         }
         all.retain(|setup| setup.conflict().is_none() && !setup.event.is_partial_partition());
+        all.retain(|setup| setup.event != Event::Upgrade || setup.way == Way::Follower);
         all
     }
 
@@ -159,7 +163,7 @@ impl Setup {
 
     /// Whether one request may use keys of any slots.
     pub fn mixes_slots(&self) -> bool {
-        self.way != Way::Cluster && !self.has(State::Shards)
+        self.way != Way::Cluster && (!self.has(State::Shards) || self.has(State::Db))
     }
 
     /// Why these values do not go together.
@@ -173,7 +177,9 @@ impl Setup {
         } else if self.way == Way::Single && !self.event.is_planned() {
             Some("without a journal, a single node promises nothing after a failure")
         } else if self.has(State::Db) && !self.mixes_slots() {
-            Some("only single nodes and the standalone ports of one shard have several databases")
+            Some("only single nodes and standalone ports have several databases")
+        } else if self.event == Event::Upgrade && self.has(State::Db) && self.has(State::Shards) {
+            Some("before an upgrade, several shards have only database 0")
         } else if self.event == Event::Reshard && !self.has(State::Shards) {
             Some("slots move only between several shards")
         } else {

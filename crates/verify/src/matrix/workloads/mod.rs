@@ -12,6 +12,7 @@ mod queues;
 mod streams;
 mod sums;
 mod tracking;
+mod transfers;
 mod walks;
 
 use futures::FutureExt;
@@ -19,7 +20,8 @@ use futures::future::LocalBoxFuture;
 
 use crate::application::Language;
 use crate::matrix::scene::Case;
-use crate::matrix::setup::{Setup, Way};
+use crate::matrix::setup::{Event, Setup, State, Way};
+use crate::matrix::workloads::transfers::Database;
 
 type Start = fn(Case) -> LocalBoxFuture<'static, ()>;
 
@@ -50,7 +52,7 @@ const fn row(name: &'static str, run: Start) -> Workload {
 }
 
 /// All rows.
-pub static WORKLOADS: [Workload; 13] = [
+pub static WORKLOADS: [Workload; 15] = [
     Workload {
         audit: |case| counters::audit(case).boxed_local(),
         ..row("counters", |case| counters::run(case).boxed_local())
@@ -59,6 +61,20 @@ pub static WORKLOADS: [Workload; 13] = [
     Workload {
         audit: |case| sums::audit(case).boxed_local(),
         ..row("sums", |case| sums::run(case).boxed_local())
+    },
+    Workload {
+        audit: |case| transfers::audit(case, Database::Shared).boxed_local(),
+        suits: |setup| setup.way != Way::Cluster,
+        ..row("transfers", |case| transfers::run(case, Database::Shared).boxed_local())
+    },
+    Workload {
+        audit: |case| transfers::audit(case, Database::Numbered).boxed_local(),
+        // With `db` all workloads use a numbered database, and before an upgrade several shards have none.
+        suits: |setup| {
+            let is_divided = setup.has(State::Shards) && !setup.has(State::Db);
+            is_divided && setup.way != Way::Cluster && setup.event != Event::Upgrade
+        },
+        ..row("numbered", |case| transfers::run(case, Database::Numbered).boxed_local())
     },
     Workload {
         burst: Some(|case| queues::burst(case).boxed_local()),

@@ -31,7 +31,7 @@ pub async fn run(case: Case) {
         return;
     }
     let mut link = Link::new(&case);
-    let is_divided = case.scene.setup.has(State::Shards);
+    let is_divided = case.scene.setup.has(State::Shards) && !case.scene.setup.has(State::Db);
     let mut scripts =
         Link::new(&case).expecting(if is_divided { &["CLUSTER ARRANGE SHARDS 1"] } else { &[] });
     for round in (0..).take_while(|_| case.goes_on()) {

@@ -1,0 +1,122 @@
+//! The campaign's [bank](slotcast_verify::bank): plain clients move money between shards, at every node's standalone port.
+
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+
+use rand::rngs::SmallRng;
+use rand::{RngExt, SeedableRng};
+use slotcast_verify::bank::Bank;
+use slotcast_verify::bank::teller::{Answer, Line, Manner, Teller, Words};
+use slotcast_wire::frame::Frame;
+use tokio::task::{JoinHandle, spawn_local};
+use tokio::time::sleep;
+
+use crate::client::{Outcome, is_passing, outcome};
+use crate::clock;
+use crate::connection::{Connection, request};
+use crate::node::standalone_address;
+use crate::workload::Stop;
+
+/// Clients at each node. A fault must often meet a transaction that this node coordinates.
+const TELLERS: usize = 2;
+/// Between two requests of a client, at most.
+const THINK: Duration = Duration::from_millis(30);
+/// Longer than a node keeps a request open, so that whatever it does with one is done to a client that still waits.
+const PATIENCE: Duration = Duration::from_secs(12);
+/// A client that does not wait for its reply closes within this, which is about the time of a transaction.
+pub const CLOSING: Duration = Duration::from_millis(4);
+/// A healthy cluster has released all keys within this.
+const RELEASE: Duration = Duration::from_secs(5);
+
+/// Starts the clients, which work until they are told to stop.
+pub fn start(bank: &Bank, nodes: &[SocketAddr], seed: u64, stop: &Stop) -> Vec<JoinHandle<()>> {
+    let mut tasks = Vec::new();
+    for (number, node) in (1..).zip(nodes.repeat(TELLERS)) {
+        let mut teller = teller(bank, node, seed ^ (number << 48));
+        let stop = stop.clone();
+        tasks.push(spawn_local(async move {
+            while !stop.get() {
+                sleep(teller.line.rng.random_range(Duration::ZERO..THINK)).await;
+                teller.work().await;
+            }
+        }));
+    }
+    tasks
+}
+
+/// Has each node write and read all accounts, and returns all that was found wrong.
+pub async fn check(bank: &Bank, nodes: &[SocketAddr]) -> Vec<String> {
+    let mut violations = Vec::new();
+    for (number, node) in (1..).zip(nodes) {
+        let mut teller = teller(bank, *node, number);
+        let began = Instant::now();
+        while !teller.close_books().await {
+            if began.elapsed() > RELEASE {
+                violations.push(format!(
+                    "keys stay held: node {number} does not write and read all accounts at the end"
+                ));
+                break;
+            }
+            sleep(THINK).await;
+        }
+    }
+    violations.extend(bank.take_violations());
+    violations
+}
+
+fn teller(bank: &Bank, node: SocketAddr, seed: u64) -> Teller<Plain> {
+    let line =
+        Plain { node: standalone_address(node), connection: None, rng: SmallRng::seed_from_u64(!seed) };
+    Teller::new(bank, line, seed)
+}
+
+/// These requests between MULTI and EXEC.
+pub fn transaction(requests: &[Words]) -> Vec<Words> {
+    [&[request(&["MULTI"])], requests, &[request(&["EXEC"])]].concat()
+}
+
+/// A client that stays with one node, whatever becomes of that.
+struct Plain {
+    node: SocketAddr,
+    connection: Option<Connection>,
+    rng: SmallRng,
+}
+
+impl Line for Plain {
+    fn now(&self) -> u64 {
+        clock::now()
+    }
+
+    async fn send(&mut self, requests: Vec<Words>, manner: Manner) -> Answer {
+        let mut connection = self.connection.take().filter(|connection| !connection.is_stale());
+        if connection.is_none() && manner != Manner::Watched {
+            connection = Connection::open(self.node).await.ok();
+        }
+        let Some(mut connection) = connection else { return Answer::Refused };
+        let requests = if manner == Manner::Pipeline { requests } else { transaction(&requests) };
+        let patience = match manner {
+            Manner::Abandoned => self.rng.random_range(Duration::ZERO..CLOSING),
+            _ => PATIENCE,
+        };
+        let Ok(mut replies) = connection.exchange(&requests, patience).await else { return Answer::Unknown };
+        self.connection = Some(connection);
+        match outcome(replies.clone()) {
+            Outcome::Unknown => Answer::Unknown,
+            Outcome::Refused(error) if is_expected(&error) => Answer::Refused,
+            // The teller judges any other error.
+            Outcome::Refused(error) => Answer::Done(vec![Frame::Error(error)]),
+            Outcome::Answer(_) if manner == Manner::Pipeline => Answer::Done(replies),
+            Outcome::Answer(_) => match replies.pop() {
+                Some(Frame::Array(replies)) => Answer::Done(replies),
+                Some(Frame::Null) => Answer::Refused,
+                other => Answer::Done(Vec::from_iter(other)),
+            },
+        }
+    }
+}
+
+/// A shard has no leader, memory or a disk is full, or a script keeps its slots because its entry cannot commit.
+fn is_expected(error: &str) -> bool {
+    let cause = error.strip_prefix("EXECABORT Transaction discarded because of: ").unwrap_or(error);
+    is_passing(cause) || cause.starts_with("OOM") || cause.starts_with("BUSY")
+}
