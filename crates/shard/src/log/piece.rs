@@ -19,7 +19,7 @@ use crate::forwarding::tag::Tag;
 use crate::log::condition::Condition;
 use crate::log::mailbox::ReturnAddress;
 use crate::script::job::{Job, Performed};
-use crate::two_phase::turnstile::Claim;
+use crate::two_phase::claim::Claim;
 
 /// How long a proposed write is waited for before it is answered with UNCERTAIN.
 pub const OUTCOME_TIMEOUT: Duration = Duration::from_secs(5);

@@ -6,6 +6,7 @@
 //! Every [`step`] is a forwarded write, so it counts once. All that the outcome depends on is replicated: the [`holds`]. The leader's
 //! [`turnstile`] only makes requests wait in their order instead of being refused.
 
+pub(crate) mod claim;
 pub mod holds;
 pub mod scratch;
 mod slot_bits;

@@ -8,7 +8,6 @@
 //! A connection has one piece under way in each shard, and a repeat replaces the copy that waits, which bounds the queue.
 
 use std::collections::VecDeque;
-use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::SeqCst;
@@ -32,8 +31,8 @@ use crate::log::request::parse_logged;
 use crate::log::selection::{Selection, Sorted};
 use crate::migration::departure::sweeps;
 use crate::migration::transfer::{TransferStep, read_step};
+use crate::two_phase::claim::Claims;
 use crate::two_phase::holds::Holds;
-use crate::two_phase::slot_bits::SlotBits;
 use crate::two_phase::step::{TransactionId, TwoPhaseStep};
 
 /// A piece waits for so long, which outlasts the holds of a dead coordinator. Then it goes on to be refused, while its sender still
@@ -41,32 +40,6 @@ use crate::two_phase::step::{TransactionId, TwoPhaseStep};
 const PATIENCE: Duration = Duration::from_millis(2_500);
 /// A hold whose coordinator has not extended it for so long is refused. Those of a dead one would else each take their turn.
 const SILENCE: Duration = Duration::from_millis(600);
-
-/// The slots of the holds and the long writes that have passed, and are not applied yet.
-#[derive(Default)]
-struct Claims {
-    slots: SlotBits,
-    count: AtomicUsize,
-}
-
-/// Stays with a piece until that is applied or refused.
-pub struct Claim {
-    among: Arc<Claims>,
-    slots: Vec<u16>,
-}
-
-impl Drop for Claim {
-    fn drop(&mut self) {
-        self.among.slots.remove(&self.slots);
-        self.among.count.fetch_sub(1, SeqCst);
-    }
-}
-
-impl fmt::Debug for Claim {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Claim({} slots)", self.slots.len())
-    }
-}
 
 /// What a piece needs.
 #[derive(Default)]
@@ -153,7 +126,7 @@ impl Turnstile {
     /// Whether these units have to [enter](Turnstile::enter).
     #[inline]
     pub fn concerns(&self, holds: &Holds, units: &[u8]) -> bool {
-        holds.is_any() || self.claims.count.load(SeqCst) > 0 || is_tagged_two_phase(units)
+        holds.is_any() || self.claims.is_any() || is_tagged_two_phase(units)
     }
 
     /// Whether a piece waits.
@@ -243,9 +216,9 @@ impl Turnstile {
 
     fn is_free(&self, holds: &Holds, demand: &Demand, ahead: &Queue) -> bool {
         // Claims first: apply begins a hold before it drops the claim.
-        let is_taken = |slot: &u16| self.claims.slots.has(*slot) || holds.has(*slot);
+        let is_taken = |slot: &u16| self.claims.has(*slot) || holds.has(*slot);
         let is_blocked = match demand.needs_all {
-            true => self.claims.count.load(SeqCst) > 0 || holds.is_any(),
+            true => self.claims.is_any() || holds.is_any(),
             false => demand.slots.iter().any(is_taken),
         };
         let would_overtake = demand.holds.is_some() && ahead.awaits(&demand.slots);
@@ -256,9 +229,7 @@ impl Turnstile {
         let claims = waiter.claims() && !waiter.demand.is_of_holder(holds);
         let Waiter { mut piece, units, demand, .. } = waiter;
         if claims {
-            self.claims.count.fetch_add(1, SeqCst);
-            self.claims.slots.insert(&demand.slots);
-            piece.claim = Some(Box::new(Claim { among: self.claims.clone(), slots: demand.slots }));
+            piece.claim = Some(Box::new(self.claims.take(demand.slots)));
         }
         pass(piece, units);
     }
@@ -399,7 +370,7 @@ mod tests {
             let each = |piece: Piece| {
                 let (_, number) = id_of(&piece).unwrap();
                 if let Some(claim) = &piece.claim {
-                    let (slots, part) = (claim.slots.clone(), Default::default());
+                    let (slots, part) = (claim.slots().to_vec(), Default::default());
                     let hold =
                         Hold { decider: GroupId(2), since: 0, extended: 0, has_lapsed: false, slots, part };
                     self.holds.begin(id(number), hold);
