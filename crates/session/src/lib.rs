@@ -96,6 +96,8 @@ pub struct Session {
     pub stamped: bool,
     /// CLIENT NO-TOUCH: its reads don't count as uses.
     pub no_touch: bool,
+    /// So many of its next requests across shards go alone, as they have failed together.
+    pub unjoined: usize,
     /// How it stands to a single node's append-only log.
     pub journaled: Journaled,
     /// The whole name of the command it sent last; the dispatcher notes it.
@@ -171,6 +173,7 @@ impl Session {
             stamped: false,
             pinned_log: None,
             no_touch: false,
+            unjoined: 0,
             journaled: Journaled::default(),
             last_command: "",
             shown: ("", -1),

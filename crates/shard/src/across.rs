@@ -241,6 +241,7 @@ impl Shard {
         }
         self.keyspace.count_together(held.values_mut());
         held.iter_mut().for_each(|(number, locked)| _ = self.database(*number).conclude(locked, occasion));
+        self.remember_again(requests.iter().map(|placed| placed.request), occasion);
         ends
     }
 }

@@ -166,6 +166,7 @@ impl Shard {
             if is_answered { ends.push(reply.mark() - start) } else { reply.truncate(mark) }
         }
         self.conclude(&mut locked, occasion);
+        self.remember_again(requests.iter().copied(), occasion);
         drop(locked);
         self.attend_unless_logged(occasion);
         Ok(Some(ends))
@@ -256,6 +257,17 @@ impl Shard {
     pub(super) fn remember_all<'k>(&self, keys: impl IntoIterator<Item = &'k Box<[u8]>>, asker: Asker) {
         let Some(author) = asker.author else { return };
         keys.into_iter().for_each(|key| self.observer.remember(author, key));
+    }
+
+    /// Behind a transaction's effects, which have taken its keys out of the tracking table. A client that does not hear of its own
+    /// changes would else keep for ever what it has read behind one.
+    #[inline]
+    pub(super) fn remember_again<'r>(&self, requests: impl Iterator<Item = Resolved<'r>>, occasion: Occasion) {
+        if occasion.asker.no_loop {
+            for request in requests.filter(|(command, _)| !command.is_write()) {
+                self.remember(request, occasion);
+            }
+        }
     }
 
     pub(super) fn remember(&self, (command, args): Resolved<'_>, occasion: Occasion) {

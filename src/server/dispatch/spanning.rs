@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use slotcast_base::version;
 use slotcast_command::keys::databases::Side;
-use slotcast_command::needs::needs;
+use slotcast_command::needs::{needs, only_key};
 use slotcast_command::spec::Command;
 use slotcast_keyspace::locked::Needs;
 use slotcast_session::Session;
@@ -66,7 +66,7 @@ pub fn spanned_slot(
     command: &Command,
     args: Args<'_>,
 ) -> Option<u16> {
-    if database > 0 || !is_offered(turn) || !command.may_span_shards() {
+    if only_key(command).is_some() || database > 0 || !is_offered(turn) || !command.may_span_shards() {
         return None;
     }
     let Ok(Needs::Slots(slots)) = needs(command, args) else { return None };

@@ -159,11 +159,11 @@ impl Dispatch<'_> {
         messages: Option<&Postponed>,
     ) -> Result<Plan, Step> {
         let Self { turn, client, router, admission, recorder, .. } = self;
-        if spans_slots(turn, client.session, queued, data) {
+        let routed = router.shard_of_all(turn, client.session, queued, data);
+        if routed.is_err() && spans_slots(turn, client.session, queued, data) {
             let planned = plan_spanning(turn, client.session, (router, admission), data, &queued.watched);
             return planned.map(Plan::Spanning).map_err(|refusal| client.refuse_exec(refusal));
         }
-        let routed = router.shard_of_all(turn, client.session, queued, data);
         let (Some(shard), slot) = routed.map_err(|refusal| client.refuse(refusal))? else {
             return Err(self.execute_without_shards(queued, data, messages));
         };

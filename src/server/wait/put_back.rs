@@ -61,7 +61,7 @@ async fn relay(server: &Server, database: u32, request: &OwnedArgs) -> bool {
             let units = stand_in.database(database).unit_of(request.encoded());
             stand_in.outbound.submit(Piece::of(reply, vec![PieceStep::Logged]), units);
             match answer.await {
-                Ok(PieceReply::NotLeader) => {}
+                Ok(PieceReply::NotLeader | PieceReply::Partly(0, _)) => {}
                 answer => return answer.is_ok(),
             }
         }

@@ -110,9 +110,9 @@ impl Connection {
                 if let Some(first) = joiners.first_mut().filter(|first| first.is_transaction) {
                     self.session.transaction.restore(std::mem::take(&mut first.queued));
                 }
-                // An error may be that of any of them.
-                self.deadlines.goes_alone = matches!(ending, Ending::Failed(_));
-                return if self.deadlines.goes_alone { Deferred::Again } else { Deferred::rejected() };
+                // The error or the obstacle may be that of any one of them.
+                self.session.unjoined = joiners.len();
+                return if matches!(ending, Ending::Failed(_)) { Deferred::Again } else { Deferred::rejected() };
             }
         };
         let mut all = Vec::with_capacity(joiners.len());

@@ -97,6 +97,13 @@ fn tells_subscribers_and_caches(cluster: &Cluster, node: usize) {
         assert_eq!(tracker.ask(&format!("MULTI; GET {from}; RENAME {from} {to}; EXEC")), "[1 OK]");
         until_told(&mut tracker, &[from]);
     }
+    // What is read behind a write stays tracked, although the write is not announced.
+    let mut silent = Tracker::at(cluster, node, "NOLOOP");
+    for requests in ["SET a 1; GET a", "SET b 1; SET a 1; GET a"] {
+        silent.ask(&format!("MULTI; {requests}; EXEC"));
+        client.says("SET a 2", "OK");
+        until_told(&mut silent, &["a"]);
+    }
 }
 
 fn until_told(tracker: &mut Tracker, keys: &[&str]) {

@@ -338,7 +338,7 @@ pub fn put_transfer(id: TransferId, step: &TransferStep<'_>, out: &mut Vec<u8>) 
 
 /// A step of a transaction across shards, as a unit.
 pub fn two_phase_unit(step: &TwoPhaseStep<'_>) -> Vec<u8> {
-    let mut out = Vec::new();
+    let mut out = Vec::with_capacity(step.length_hint());
     put_unit(TWO_PHASE, &mut out, |out| step.put(out));
     out
 }

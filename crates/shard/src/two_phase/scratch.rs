@@ -190,24 +190,25 @@ fn compute(
     Ok(computed)
 }
 
-/// The time of the shard that has answered last, and by how much each shard's clock leads that one's.
+/// The time of the shard that has answered first, and by how much each shard's clock leads that one's. At a later time a watched key
+/// could have expired since its check.
 fn clocks_of(fetched: &[Fetched<'_>]) -> Option<(Millis, Vec<i64>)> {
     // A shard from which no key was wanted has answered nothing.
     let time_of = |shard: &Fetched<'_>| read_short(&mut &*shard.values).ok();
-    let (now, last) = fetched
+    let (now, first) = fetched
         .iter()
         .filter_map(|shard| Some((time_of(shard)?, shard)))
-        .max_by_key(|(_, shard)| shard.between.end)?;
+        .min_by_key(|(_, shard)| shard.between.end)?;
     let lead = |shard: &Fetched<'_>| {
         let Some(time) = time_of(shard) else { return 0 };
         // Each time was taken at some moment between the question and the answer.
-        let lead_if = |own: Millis, lasts: Millis| {
-            (time.wrapping_sub(own) as i64).wrapping_sub(now.wrapping_sub(lasts) as i64)
+        let lead_if = |own: Millis, firsts: Millis| {
+            (time.wrapping_sub(own) as i64).wrapping_sub(now.wrapping_sub(firsts) as i64)
         };
-        let least = lead_if(shard.between.end, last.between.start);
-        let most = lead_if(shard.between.start, last.between.end);
+        let least = lead_if(shard.between.end, first.between.start);
+        let most = lead_if(shard.between.start, first.between.end);
         if least > SAME_CLOCK || most < -SAME_CLOCK {
-            lead_if(shard.between.end, last.between.end)
+            lead_if(shard.between.end, first.between.end)
         } else {
             0
         }

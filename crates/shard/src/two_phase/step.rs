@@ -166,6 +166,18 @@ pub enum TwoPhaseStep<'a> {
 }
 
 impl<'a> TwoPhaseStep<'a> {
+    /// Bytes that most steps like this one fit in.
+    pub fn length_hint(&self) -> usize {
+        const HEAD: usize = 64;
+        const PER_REQUEST: usize = 8;
+        match self {
+            TwoPhaseStep::Hold { part, .. } | TwoPhaseStep::Commit { part, .. } => {
+                HEAD + part.all_requests().map(|request| request.len() + PER_REQUEST).sum::<usize>()
+            }
+            _ => HEAD,
+        }
+    }
+
     /// The transaction whose hold it ends, if there is one.
     pub fn ended(&self) -> Option<TransactionId> {
         use TwoPhaseStep::{Commit, Finish, Recover, Release};

@@ -22,6 +22,8 @@ use crate::server::two_phase::gathering::is_split;
 
 /// Reads among them. Their replies are all held at once.
 const MAX_READS: usize = 256;
+/// Slots of all together. Other clients wait for them.
+const MAX_SLOTS: usize = 1024;
 
 /// The slots that some requests use, and those of them that are [gathered](crate::server::two_phase::gathering).
 #[derive(Default)]
@@ -50,13 +52,13 @@ impl Footprint {
         Some(footprint)
     }
 
-    /// Adds that of a further joiner. `None`: one's requests would be gathered for the other's sake, or there are too many reads.
+    /// Adds that of a further joiner. `None`: one's requests would be gathered for the other's sake, or it is too much.
     fn add(&mut self, next: Footprint) -> Option<()> {
         self.reads += next.reads;
         let are_apart = self.gathered.is_disjoint(&next.used) && self.used.is_disjoint(&next.gathered);
         self.used.extend(next.used);
         self.gathered.extend(next.gathered);
-        (are_apart && self.reads <= MAX_READS).then_some(())
+        (are_apart && self.reads <= MAX_READS && self.used.len() <= MAX_SLOTS).then_some(())
     }
 }
 
@@ -69,6 +71,10 @@ impl Gather<'_, '_> {
         batch: &mut Batch,
         first: usize,
     ) -> Option<Joint> {
+        if let Some(left) = self.session.unjoined.checked_sub(1) {
+            self.session.unjoined = left;
+            return None;
+        }
         let prepared =
             self.begin(buf, batch, first).filter(|_| self.may_join() && self.at.end <= MAX_BYTES)?;
         let (requests, is_transaction) = match task {
@@ -97,8 +103,8 @@ impl Gather<'_, '_> {
             return None;
         }
         let requests = Vec::from_iter(joiners.iter().flat_map(Joiner::resolved));
-        let spanning =
-            plan_spanning(self.turn, self.session, (self.router, self.admission), &requests, &[]).ok()?;
+        let planned = plan_spanning(self.turn, self.session, (self.router, self.admission), &requests, &[]);
+        let spanning = planned.inspect_err(|_| self.session.unjoined = joiners.len()).ok()?;
         drop(requests);
         Some(Joint { spanning, joiners })
     }
@@ -171,7 +177,7 @@ impl Gather<'_, '_> {
         }
     }
 
-    /// A pop would not wait, and no leader would confirm the version of an absent key.
+    /// A pop would not wait, no leader would confirm the version of an absent key, and all would be let into the room that is left.
     fn may_be_joiner(&self, entry: &Entry, args: Args<'_>) -> bool {
         let command = entry.command;
         entry.session.is_none()
@@ -179,6 +185,8 @@ impl Gather<'_, '_> {
             && !command.flags.has(Flags::BLOCKING)
             && !command.flags.has(Flags::NO_MULTI)
             && version_position(args).is_none()
+            && command.grows.is_none()
+            && !command.may_allocate()
             && Side::of(0, command, args, self.turn.databases()) == Side::Zero
             && (!command.splits || is_split(command))
     }
