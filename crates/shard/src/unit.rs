@@ -262,7 +262,11 @@ impl Shard {
     /// Behind a transaction's effects, which have taken its keys out of the tracking table. A client that does not hear of its own
     /// changes would else keep for ever what it has read behind one.
     #[inline]
-    pub(super) fn remember_again<'r>(&self, requests: impl Iterator<Item = Resolved<'r>>, occasion: Occasion) {
+    pub(super) fn remember_again<'r>(
+        &self,
+        requests: impl Iterator<Item = Resolved<'r>>,
+        occasion: Occasion,
+    ) {
         if occasion.asker.no_loop {
             for request in requests.filter(|(command, _)| !command.is_write()) {
                 self.remember(request, occasion);

@@ -133,8 +133,9 @@ impl Topology {
             epoch,
             first_member: member,
             first_term: last_term.saturating_add(TERM_GAP),
-            // A shard without slots gets the functions and scripts with its first migration.
-            is_closed: self.slots.ranges().iter().any(|range| range.shard == group),
+            // A shard that serves nothing gets the functions and scripts with its first migration.
+            is_closed: self.pinned() == Some(group)
+                || self.slots.ranges().iter().any(|range| range.shard == group),
         };
         self.abandoned.insert(group, abandonment);
     }

@@ -83,8 +83,10 @@ impl Giver<'_> {
         // The time orders attempts, whichever shards they come from.
         let id = TransferId { migration: REOPENING, term: self.hosted.clock.machine(), turn: lot };
         let first_version = (FIRST_VERSIONS.start + lot % (FIRST_VERSIONS.end - FIRST_VERSIONS.start)) as u32;
-        let slots =
-            Vec::from_iter((0..SLOTS as u16).filter(|slot| topology.slots.owner(*slot) == Some(shard)));
+        let own = Vec::from_iter((0..SLOTS as u16).filter(|slot| topology.slots.owner(*slot) == Some(shard)));
+        // Functions travel with a slot and stay if that is refused. So a first shard without slots refuses one.
+        let adopts = !own.is_empty();
+        let slots = if adopts { own } else { vec![0] };
         let gather = move || Departure::of_empty_slots(id, &slots, first_version, &source.keyspace);
         let mut departure = self.hosted.workers.call(gather).await.ok_or(STOPPING)?;
         let mut number = 0;
@@ -92,8 +94,10 @@ impl Giver<'_> {
             number = self.hand((shard, id), number, departure.pull()?).await?;
         }
         departure.check()?;
-        match self.tell(shard, id, &TransferStep::Adopt { number, clock: 0, pieces: &[] }, ANSWER).await? {
-            TransferState::Ended(true) => Ok(()),
+        let last =
+            if adopts { TransferStep::Adopt { number, clock: 0, pieces: &[] } } else { TransferStep::Refuse };
+        match self.tell(shard, id, &last, ANSWER).await? {
+            TransferState::Ended(is_adopted) if is_adopted == adopts => Ok(()),
             standing => Err(format!("it has not adopted its slots ({standing:?})")),
         }
     }

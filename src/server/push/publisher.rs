@@ -164,8 +164,8 @@ pub enum To {
     All,
     /// Those that may listen to the shard channels of this slot.
     Slot(u16),
-    /// The same, and the nodes with a replica of the slot, which find the message in their logs. Each has to note it as delivered now,
-    /// or a client that subscribes before the replica applies it would hear it behind later messages.
+    /// The same, and the nodes with a replica of the slot in any database, which may find the message in their logs. Each has to note
+    /// it as delivered now, or a client that subscribes before the replica applies it would hear it behind later messages.
     LoggedSlot(u16),
     /// Those that may listen to a topic of keyspace notifications.
     Notified(Topic, Except),
@@ -224,10 +224,10 @@ impl To {
             }
             To::Slot(slot) => may_listen(Topic::slot(slot)),
             To::LoggedSlot(slot) => {
-                let shard = topology.slots.owner(slot).and_then(|shard| topology.shards.get(&shard));
+                let logs = [topology.slots.owner(slot), topology.pinned()].into_iter().flatten();
+                let mut shards = logs.filter_map(|shard| topology.shards.get(&shard));
                 may_listen(Topic::slot(slot))
-                    || shard
-                        .is_some_and(|shard| shard.copies.contains_key(id) || shard.leaving.contains_key(id))
+                    || shards.any(|shard| shard.copies.contains_key(id) || shard.leaving.contains_key(id))
             }
             To::Notified(topic, except) => {
                 may_listen(topic)

@@ -112,7 +112,11 @@ impl Connection {
                 }
                 // The error or the obstacle may be that of any one of them.
                 self.session.unjoined = joiners.len();
-                return if matches!(ending, Ending::Failed(_)) { Deferred::Again } else { Deferred::rejected() };
+                return if matches!(ending, Ending::Failed(_)) {
+                    Deferred::Again
+                } else {
+                    Deferred::rejected()
+                };
             }
         };
         let mut all = Vec::with_capacity(joiners.len());

@@ -8,7 +8,7 @@ use slotcast_testkit::node::succeeds;
 
 use super::{TAGS, dir, files, health_says, lose, read_copy, said, until};
 use crate::nodes::{Cluster, Connection, ask};
-use crate::standalone::{OFFSET, leader, planned};
+use crate::standalone::{OFFSET, Plain, leader, planned};
 
 const LIBRARY: &str = "#!lua name=lib\nredis.register_function('one', function() return 1 end)";
 const SCRIPT: &str = "return 2";
@@ -75,6 +75,27 @@ fn salvaged(cluster: &Cluster, n: usize) -> String {
     let report = succeeds(&["--salvage", folder.to_str().unwrap()]);
     assert!(report.contains("shard-3: nothing is known to be missing"), "{report}");
     report.lines().last().unwrap().split(' ').next().unwrap().to_owned()
+}
+
+#[test]
+fn numbered_databases_need_no_other_shard_and_get_the_functions_back() {
+    let mut cluster = start(3, "abandon-numbered", &[]);
+    let port = cluster.ports[1];
+    connect(port + OFFSET).call(["FUNCTION", "LOAD", LIBRARY]);
+    let id = said(port, "CLUSTER MYID");
+    assert_eq!(said(cluster.ports[0], &format!("CLUSTER MIGRATESLOTS SLOTSRANGE 0 5461 NODE {id}")), "+OK");
+    let mut client = Plain::at(&cluster, 1);
+    until(|| client.ask("IMPORT SHARDS 1"), |holders| holders == "[[]]");
+    cluster.kill(2);
+    let sha = client.ask("SELECT 1; SCRIPT LOAD return~2");
+    client.says(&format!("SCRIPT EXISTS {sha} {}; EVALSHA {sha} 0", "0".repeat(40)), "[1 0]; 2");
+    cluster.run(2);
+    cluster.serves();
+
+    cluster.kill(0);
+    follow_advice(port, "CLUSTER ABANDON 1");
+    until(|| client.ask("DBSIZE"), |reply| reply == "0");
+    client.says("FCALL one 0; SET a 1", "1; OK");
 }
 
 #[test]

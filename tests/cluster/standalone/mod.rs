@@ -58,10 +58,10 @@ pub fn leader(cluster: &Cluster, key: &str) -> usize {
 }
 
 /// A connection whose replies are shown on one line.
-struct Plain(Client);
+pub struct Plain(Client);
 
 impl Plain {
-    fn at(cluster: &Cluster, node: usize) -> Plain {
+    pub fn at(cluster: &Cluster, node: usize) -> Plain {
         Plain(connect(cluster.ports[node % cluster.ports.len()] + OFFSET))
     }
 
@@ -79,12 +79,12 @@ impl Plain {
         shown(&self.0.next().expect("a reply"))
     }
 
-    fn ask(&mut self, requests: &str) -> String {
+    pub fn ask(&mut self, requests: &str) -> String {
         Vec::from_iter((0..self.send(requests)).map(|_| self.next())).join("; ")
     }
 
     #[track_caller]
-    fn says(&mut self, requests: &str, expected: &str) {
+    pub fn says(&mut self, requests: &str, expected: &str) {
         assert_eq!(self.ask(requests), expected, "{requests}");
     }
 }

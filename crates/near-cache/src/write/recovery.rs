@@ -138,6 +138,8 @@ struct Sets {
     digests: Vec<u64>,
     /// None of them can be a change up to this index.
     after: u64,
+    /// The shard and the lineage of that index. Another shard may have a key of the same name in a numbered database.
+    log: (u32, u64),
 }
 
 pub(crate) fn digest(value: &[u8]) -> u64 {
@@ -278,6 +280,7 @@ impl Recovery {
         sets.digests.truncate(MAX_EARLIER - 1);
         sets.digests.insert(0, digest);
         sets.after = here.index.max(l1.changed(key));
+        sets.log = (here.shard, here.lineage);
     }
 
     /// Its outcome is known.
@@ -377,7 +380,8 @@ impl Recovery {
         for (key, index) in keys {
             let Some(intent) = self.intents.get_mut(&key[..]) else {
                 // It has arrived, or is fenced for good.
-                if self.sets.get(&key[..]).is_some_and(|sets| sets.after < *index) {
+                let log = (to.shard, to.lineage);
+                if self.sets.get(&key[..]).is_some_and(|sets| sets.log == log && sets.after < *index) {
                     self.sets.remove(&key[..]);
                 }
                 continue;

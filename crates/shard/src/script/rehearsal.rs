@@ -132,7 +132,9 @@ impl Rehearse for Shard {
         // The first is that of the condition.
         let mut pieces = vec![Piece::unasked()];
         while rehearsal.is_open
-            && waiting.front().is_some_and(|(piece, _)| piece.condition().is_none() && rehearsal.foresees(piece))
+            && waiting
+                .front()
+                .is_some_and(|(piece, _)| piece.condition().is_none() && rehearsal.foresees(piece))
             && let Some((piece, units)) = waiting.pop_front()
         {
             pieces.extend(rehearsal.piece(piece, &units));
@@ -221,7 +223,8 @@ impl Rehearsal {
     /// False if a script of the piece needs a slot that a transaction across shards has in this entry. It then opens the next one.
     fn foresees(&self, piece: &Piece) -> bool {
         let unforeseen = &self.draft.unforeseen;
-        unforeseen.is_empty() || !piece.scripts().filter_map(|job| job.slot).any(|slot| unforeseen.contains(&slot))
+        unforeseen.is_empty()
+            || !piece.scripts().filter_map(|job| job.slot).any(|slot| unforeseen.contains(&slot))
     }
 
     fn is_spent(&self) -> bool {
@@ -443,8 +446,7 @@ impl Rehearsal {
 
     /// Runs a script; what it is in its piece then. The replies of a forwarded one go into the entry.
     fn script(&mut self, job: Job, (asker, proto): (Asker, Proto), is_forwarded: bool) -> PieceStep {
-        match job.slot.filter(|slot| !self.draft.shard.admits(*slot))
-        {
+        match job.slot.filter(|slot| !self.draft.shard.admits(*slot)) {
             Some(slot) if !is_forwarded => return PieceStep::Refused(slot),
             None => {}
             Some(_) => return PieceStep::Cut,

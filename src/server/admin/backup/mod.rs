@@ -174,9 +174,11 @@ fn owned_by(shard: GroupId, view: &View, slots: &Slots) -> Slots {
 /// What a cut of this shard takes of the keys that are `left`.
 fn share_of(shard: GroupId, view: &View, left: &Share) -> Share {
     let has_numbered = match view.topology.whole(1) {
-        Some(holder) => holder == shard && left.has_numbered,
-        // No shard should have any, and a leader of an earlier release cannot leave them out.
-        None => true,
+        Some(holder) if view.topology.version >= version::WHOLE_DATABASES => {
+            holder == shard && left.has_numbered
+        }
+        // A leader of an earlier release cannot leave them out.
+        _ => true,
     };
     Share { slots: owned_by(shard, view, &left.slots), has_numbered }
 }

@@ -99,12 +99,8 @@ impl<'a> Holders<'a> {
         database: u32,
         (command, args): (&Command, Args<'_>),
     ) -> Result<&'a Arc<Shard>, Refusal> {
-        // The other shards fetch a text that only the first has loaded.
-        let loads_text = || command.name == "load" && args.name().eq_ignore_ascii_case(b"script");
         let error = match (Side::of(database, command, args, turn.databases()), turn.whole(1)) {
-            (Side::Numbered(_), Some(_))
-                if is_for_all_shards(command) && command.is_write() && !loads_text() =>
-            {
+            (Side::Numbered(_), Some(_)) if is_for_all_shards(command, args) && command.is_write() => {
                 return Err(once_known(turn, FOR_ALL_SHARDS.into()));
             }
             (Side::Numbered(number), Some(first)) => return self.of_shard(turn, session, number, first),
@@ -190,9 +186,12 @@ pub fn database_of_all(
     }
 }
 
-/// Whether a command means the same in every database: FLUSHALL, and those about scripts and functions.
-fn is_for_all_shards(command: &Command) -> bool {
-    command.keys.is_empty() && (command.group == "scripting" || command.name == "flushall")
+/// Whether a command reaches all shards from a numbered database too: FLUSHALL, and those about scripts and functions. Queues load
+/// their texts and ask for them all the time, so those requests need the first shard alone. The others fetch a text from it.
+fn is_for_all_shards(command: &Command, args: Args<'_>) -> bool {
+    let is_about_text =
+        matches!(command.name, "load" | "exists") && args.name().eq_ignore_ascii_case(b"script");
+    command.keys.is_empty() && (command.group == "scripting" || command.name == "flushall") && !is_about_text
 }
 
 /// How a data command in a database fans out, if it takes more than one request to one shard.
@@ -200,7 +199,7 @@ pub fn fan_out(turn: &Turn<'_>, database: u32, command: &Command, args: Args<'_>
     if command.name == "kill" {
         return Some(Afar::Kill);
     }
-    if database > 0 && !is_for_all_shards(command) {
+    if database > 0 && !is_for_all_shards(command, args) {
         return None;
     }
     match needs(command, args).ok().filter(|_| turn.is_divided() && !command.alone)? {

@@ -1,3 +1,5 @@
+//! The steps of transactions across shards, applied to replicas.
+
 //! The steps on one replica, and on another that a snapshot has brought them to.
 
 use std::sync::Arc;

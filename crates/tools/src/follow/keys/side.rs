@@ -236,6 +236,7 @@ impl Side {
 
     /// Counts its keys, and learns which databases are in use.
     pub fn count_keys(&mut self) -> Result<u64, Failure> {
+        self.find_other_databases()?;
         let mut keys = 0u64;
         // A master counts all databases of the shards that it leads. A standalone port counts only its own node's replicas.
         for (database, counts) in
