@@ -152,10 +152,11 @@ impl Events {
         self.noted.as_mut().map(std::mem::take).unwrap_or_default()
     }
 
-    /// Notes these in place of what has happened so far.
+    /// Notes these in place of what commands have done so far. Keys that were found expired stay announced.
     pub fn replace(&mut self, occurrences: impl Iterator<Item = Occurrence>) {
         if let Some(noted) = &mut self.noted {
-            *noted = occurrences.collect();
+            noted.retain(|occurrence| occurrence.event.class == Class::Expired);
+            noted.extend(occurrences);
         }
     }
 

@@ -1,5 +1,3 @@
-//! The steps of transactions across shards, applied to replicas.
-
 //! The steps on one replica, and on another that a snapshot has brought them to.
 
 use std::sync::Arc;
