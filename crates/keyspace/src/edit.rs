@@ -313,7 +313,9 @@ impl Locked<'_> {
         let key: SmallVec<[u8; 64]> = record.key().into();
         let Some((_, slot)) = self.slot_mut(&key, Touch::Replace) else { return };
         let version = slot.next_version();
-        self.insert(record, version);
+        if self.insert(record, version) == Some(true) {
+            self.events.gone(Change::Expired, &key);
+        }
     }
 
     /// Removes every key of the held slots.
