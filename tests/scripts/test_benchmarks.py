@@ -131,7 +131,7 @@ def test_a_numbered_database_stands_beside_one_shard(tmp_path: Path) -> None:
 @pytest.mark.long
 def test_every_case_across_shards_runs(tmp_path: Path) -> None:
     rows, printed = bench(tmp_path, "--only", "spanning")
-    assert len(rows) == 8 and all(ratio["median"] > 0 for row in rows.values() for ratio in row["ratios"].values()), printed
+    assert len(rows) == 10 and all(ratio["median"] > 0 for row in rows.values() for ratio in row["ratios"].values()), printed
     assert rows["lone multi"]["ratios"]["p50_us / SET"]["median"] > 1, printed
     assert {"set_many_max_ms / 1 shard", "get_max_ms / 3 shards, no set_many"} < set(rows["set_many 2-client plain"]["ratios"]), printed
 

@@ -8,12 +8,13 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from typing import NamedTuple
 
-from benchmarks.driver import Case, Rows, Side, Sides, compare, drive, take_turns
+from benchmarks.driver import Case, Rows, Side, Sides, compare, drive, drive_apart, take_turns
 from benchmarks.generator import STRICT, Generator, Load, call, fill
-from benchmarks.report import Goal, Row, Sample, compared, ratio
+from benchmarks.report import Goal, Row, Sample, at_most, compared, ratio
 from benchmarks.setup import Setup
 from benchmarks.targets import Nodes, Target
 from resp import Connection, encode
+from waiting import wait_until
 
 VALUE = "x" * 64
 SETS = 10
@@ -101,6 +102,10 @@ OTHERS: dict[str, dict[str, Load]] = {
     "plain": {"set": {"op": "set", "connections": 25}, "get": {"op": "get", "connections": 25, "keys": READ_KEYS}},
 }
 LARGE = {f"set_many {clients}-client {others}": (clients, loads) for others, loads in OTHERS.items() for clients in (1, 2)}
+DEATHS = {"coordinator killed": False, "coordinator frozen": True}
+# So many that some have holds when their node dies. They run until then.
+DYING_CLIENTS = 16
+DYING_S = 3600
 
 
 def measure_lone(setup: Setup, name: str, case: LoneCase, nodes: Nodes) -> Row:
@@ -148,8 +153,37 @@ def measure_large(setup: Setup, name: str, case: tuple[int, dict[str, Load]], si
     return row
 
 
+def run_death(setup: Setup, victim: int, is_silent: bool) -> Sample:
+    """From the death of a node that coordinates transactions and leads one of their shards, until their keys are written again."""
+    with ExitStack() as stack:
+        nodes = Nodes(stack, setup.ours, plain=True)
+        keys = keys_in_turn(nodes, 3 * DYING_CLIENTS)
+        pool = stack.enter_context(ThreadPoolExecutor(DYING_CLIENTS))
+        cycles = [[transaction(list(map(set_key, keys[at : at + 3])))] for at in range(0, len(keys), 3)]
+        for cycle in cycles:
+            pool.submit(latencies, nodes.standalone(victim).port, DYING_S, cycle)
+        stack.callback(nodes.cluster.kill, victim)
+        time.sleep(setup.seconds)
+        survivors = [nodes.standalone(node) for node in (1, 2, 3) if node != victim]
+        began = time.monotonic()
+        (nodes.cluster.pause if is_silent else nodes.cluster.kill)(victim)
+        pairs = [word for key in keys for word in (key, VALUE)]
+        wait_until("the keys are written", lambda: survivors[0].call("MSET", *pairs), pause=0.005)
+        elapsed = time.monotonic() - began
+        return {"ms": 1000 * elapsed, "holds": sum(node.counted("cross_shard_recovered_holds") for node in survivors)}
+
+
+def measure_death(setup: Setup, name: str, is_silent: bool, _: ExitStack) -> Row:
+    """Each node dies in turn, on a fresh cluster."""
+    runs = [run_death(setup, 1 + turn % 3, is_silent) for turn in range(setup.rounds)]
+    times = [run["ms"] for run in runs]
+    figures = {"shortest_ms": min(times), "longest_ms": max(times), "recovered_holds": sum(run["holds"] for run in runs)}
+    return at_most(name, {"slotcast": figures}, "longest / 2 s", [max(times) / 2000])
+
+
 def spanning(setup: Setup) -> Rows:
     """Transactions over three shards at the standalone port, beside SET there or beside the same transactions on one shard."""
+    yield from drive_apart(setup, DEATHS, measure_death)
     if not setup.wanted({**LONE, **RATES, **LARGE}):
         return
     with ExitStack() as stack:
