@@ -164,17 +164,25 @@ impl Side {
 
     /// Masters and invalidation logs are found by slots, so the keys of a shard without any would be left out unnoticed.
     fn refuse_keys_without_slots(&mut self) -> Result<(), Failure> {
-        let holders = self.nodes.command(&["IMPORT", "SHARDS", "1"]).unwrap_or(OwnedFrame::Null);
-        if !elements(&holders).iter().any(|slots| elements(slots).is_empty()) {
-            return Ok(());
-        }
+        let remedy = match self.nodes.at_slot(0, 0, |node| node.attempt(&["IMPORT", "SHARDS", "1"])) {
+            Ok(holders) if elements(&holders).iter().any(|slots| elements(slots).is_empty()) => {
+                "is on a shard without slots. Give the first shard one with CLUSTER MIGRATESLOTS"
+            }
+            Err(Failure::Lasting(why))
+                if why.kind == ErrorKind::NoPermission && self.nodes.masters().len() > 1 =>
+            {
+                "may be on a shard without slots. Give the user +import|shards"
+            }
+            // An earlier release has numbered databases only with one shard.
+            Ok(_) | Err(Failure::Lasting(_)) => return Ok(()),
+            Err(outage) => return Err(outage),
+        };
         for database in 1..MAX_DATABASES as u64 {
             match self.serving(database).at_slot(database, 0, |node| node.attempt(&["DBSIZE"])) {
                 Ok(OwnedFrame::Integer(0)) => {}
                 Ok(_) => {
                     return Err(Failure::lasting(format!(
-                        "its database {database} is on a shard without slots. Give the first shard one with CLUSTER MIGRATESLOTS, \
-                         and run this again"
+                        "its database {database} {remedy}, and run this again"
                     )));
                 }
                 Err(Failure::Lasting(_)) => break,
