@@ -37,6 +37,8 @@ pub struct Joint {
 pub struct Joiner {
     /// Its place in the connection's input.
     pub bytes: Range<usize>,
+    /// Whether it would execute across slots by itself too.
+    pub spans: bool,
     /// Its row, or that of EXEC.
     pub entry: &'static Entry,
     /// Its data requests.
@@ -47,6 +49,11 @@ pub struct Joiner {
 }
 
 impl Joiner {
+    /// How many of these span slots.
+    pub fn count_spanning(joiners: &[Joiner]) -> usize {
+        joiners.iter().filter(|joiner| joiner.spans).count()
+    }
+
     /// Its data requests.
     pub fn resolved(&self) -> impl Iterator<Item = Resolved<'_>> {
         on_keys(&self.queued).map(|(entry, args)| (entry.command, args.as_args()))

@@ -111,7 +111,7 @@ impl Connection {
                     self.session.transaction.restore(std::mem::take(&mut first.queued));
                 }
                 // The error or the obstacle may be that of any one of them.
-                self.session.unjoined = joiners.len();
+                self.session.unjoined = Joiner::count_spanning(joiners);
                 return if matches!(ending, Ending::Failed(_)) {
                     Deferred::Again
                 } else {
@@ -121,7 +121,7 @@ impl Connection {
         };
         let mut all = Vec::with_capacity(joiners.len());
         let mut answered = 0usize;
-        for Joiner { bytes, entry, queued, is_transaction, multi } in joiners.drain(..) {
+        for Joiner { bytes, entry, queued, is_transaction, multi, .. } in joiners.drain(..) {
             let own = answered..answered + queued.requests.len();
             answered = own.end;
             let mut block = Block { queued, multi, ..Block::default() };

@@ -94,17 +94,19 @@ impl Gather<'_, '_> {
             entry: prepared.entry?,
             queued,
             is_transaction,
+            spans: true,
             multi: None,
         }];
-        let spanning = self.take_joiners(&buf[self.at.end..], (batch, first + 1), footprint, &mut joiners);
+        self.take_joiners(&buf[self.at.end..], (batch, first + 1), footprint, &mut joiners);
         // Those behind the last one that spans slots need no hold.
-        joiners.truncate(spanning);
+        joiners.truncate(joiners.iter().rposition(|joiner| joiner.spans)? + 1);
         if joiners.len() < 2 {
             return None;
         }
         let requests = Vec::from_iter(joiners.iter().flat_map(Joiner::resolved));
         let planned = plan_spanning(self.turn, self.session, (self.router, self.admission), &requests, &[]);
-        let spanning = planned.inspect_err(|_| self.session.unjoined = joiners.len()).ok()?;
+        let spanning =
+            planned.inspect_err(|_| self.session.unjoined = Joiner::count_spanning(&joiners)).ok()?;
         drop(requests);
         Some(Joint { spanning, joiners })
     }
@@ -120,16 +122,14 @@ impl Gather<'_, '_> {
             && session.transaction.watched().is_empty()
     }
 
-    /// Takes whole requests and transactions out of `rest`, whose first request is the batch's number `next`. Returns how many
-    /// joiners there are up to the last that spans slots.
+    /// Takes whole requests and transactions out of `rest`, whose first request is the batch's number `next`.
     fn take_joiners(
         &mut self,
         mut rest: &[u8],
         (batch, mut next): (&mut Batch, usize),
         mut footprint: Footprint,
         joiners: &mut Vec<Joiner>,
-    ) -> usize {
-        let mut spanning = joiners.len();
+    ) {
         let mut multi = None;
         let mut queued = Queued::default();
         self.at.start = self.at.end;
@@ -138,29 +138,29 @@ impl Gather<'_, '_> {
                 batch.parse(rest, &mut RequestParser::default(), self.rules.limits, |_, _| None);
                 next = 0;
             }
-            let Some(prepared) = batch.requests().get(next) else { return spanning };
+            let Some(prepared) = batch.requests().get(next) else { return };
             let args = prepared.args(rest);
             self.at.end += prepared.consumed();
             let entry = prepared
                 .entry
                 .filter(|entry| self.at.end <= MAX_BYTES && self.session.admits(entry, args).is_ok());
-            let Some(entry) = entry else { return spanning };
+            let Some(entry) = entry else { return };
             match (entry.name, multi) {
                 ("multi", None) => multi = Some(entry),
                 ("exec", Some(_)) => {}
                 _ if self.may_be_joiner(entry, args) => queued.requests.push(args.into()),
-                _ => return spanning,
+                _ => return,
             }
             rest = &rest[prepared.consumed()..];
             next += 1;
             if multi.is_some() && entry.name != "exec" {
                 continue;
             }
-            let Some(own) = Footprint::of(&queued) else { return spanning };
+            let Some(own) = Footprint::of(&queued) else { return };
             // A lone MGET or MSET is split, which is faster.
             let spans = own.used.len() > 1 && (multi.is_some() || !is_split(entry.command));
             if footprint.add(own).is_none() {
-                return spanning;
+                return;
             }
             let queued = std::mem::take(&mut queued);
             joiners.push(Joiner {
@@ -168,12 +168,10 @@ impl Gather<'_, '_> {
                 entry,
                 queued,
                 is_transaction: multi.is_some(),
+                spans,
                 multi: multi.take(),
             });
             self.at.start = self.at.end;
-            if spans {
-                spanning = joiners.len();
-            }
         }
     }
 
