@@ -87,7 +87,8 @@ fn numbered_databases_need_no_other_shard_and_get_the_functions_back() {
     let mut client = Plain::at(&cluster, 1);
     until(|| client.ask("IMPORT SHARDS 1"), |holders| holders == "[[]]");
     cluster.kill(2);
-    let sha = client.ask("SELECT 1; SCRIPT LOAD return~2");
+    client.says("SELECT 1", "OK");
+    let sha = client.ask("SCRIPT LOAD return~2");
     client.says(&format!("SCRIPT EXISTS {sha} {}; EVALSHA {sha} 0", "0".repeat(40)), "[1 0]; 2");
     cluster.run(2);
     cluster.serves();

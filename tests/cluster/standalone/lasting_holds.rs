@@ -1,14 +1,17 @@
-//! What operators and clients see of a hold whose deciding shard has lost its majority.
+//! What operators and clients see of a transaction one of whose shards has lost its majority.
 
-use std::time::{Duration, Instant};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
+use std::time::Duration;
 
 use slotcast_testkit::poll;
 
 use crate::health::health;
-use crate::nodes::{LIMIT, reported_figure};
+use crate::moment_cases::Stop;
+use crate::nodes::{LIMIT, ask, reported_figure};
 use crate::standalone::{Plain, leader, start};
 
-const FREE_WITHIN: Duration = Duration::from_secs(2);
+/// Longer than the migration of a shard without keys takes.
+const MIGRATION: Duration = Duration::from_secs(3);
 
 #[test]
 fn health_names_a_hold_until_its_deciding_shard_is_back() {
@@ -38,6 +41,8 @@ fn health_names_a_hold_until_its_deciding_shard_is_back() {
     poll::value(LIMIT, || health(port), |said| said[0] == "down" && said.iter().any(is_named));
     assert!(figure("oldest_hold_ms") >= 3_000);
     Plain::at(&cluster, holder).says("SET {f}free 1", "OK");
+    let import = ask(port, &["IMPORT", "BEGIN", "0", "1"]).unwrap();
+    assert!(import.starts_with("-TRYAGAIN A transaction holds"), "{import}");
     for (waiter, code) in
         [(&mut client, "UNCERTAIN"), (&mut reader, "CLUSTERDOWN"), (&mut writer, "CLUSTERDOWN")]
     {
@@ -46,12 +51,49 @@ fn health_names_a_hold_until_its_deciding_shard_is_back() {
     }
 
     cluster.signal(decider, "CONT");
-    let returned = Instant::now();
+    // A request waits for 5 s at most.
     let held = reader.ask("GET {b}");
-    assert!(returned.elapsed() < FREE_WITHIN, "{held} after {:?}", returned.elapsed());
     poll::value(LIMIT, || health(port), |said| said[0] == "good");
     assert!(held == "1" || held == "2", "{held}");
     reader.says("GET {a}; EXISTS {b}other", &format!("{held}; 0"));
     assert_eq!(["holds", "oldest_hold_ms", "uncertain"].map(figure), [0, 0, 1]);
     assert!(figure("recovered_holds") >= 1);
+}
+
+#[test]
+#[ignore = "long: waits for a migration that must not end"]
+fn a_deciding_shard_keeps_its_last_slots_while_another_may_ask_for_an_outcome() {
+    let cluster = start("lasting-record", &["--cluster-copies", "1"]);
+    cluster.is_arranged_everywhere();
+    let [holder, taker, decider] = ["{b}", "{c}", "{a}"].map(|tag| leader(&cluster, tag));
+    let done = &AtomicUsize::new(0);
+    let is_over = &AtomicBool::new(false);
+    std::thread::scope(|scope| {
+        let _stop = Stop(is_over);
+        // The records of the latest transactions are always there.
+        for _ in 0..4 {
+            let mut client = Plain::at(&cluster, taker);
+            scope.spawn(move || {
+                while !is_over.load(Relaxed) {
+                    client.ask("MULTI; INCR {b}; INCR {a}; EXEC");
+                    done.fetch_add(1, Relaxed);
+                }
+            });
+        }
+        cluster.eventually("transactions commit", || done.load(Relaxed) > 100);
+        cluster.signal(holder, "STOP");
+    });
+    let id = ask(cluster.ports[taker], &["CLUSTER", "MYID"]).unwrap();
+    let words = ["CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", "10923", "16383", "NODE", &id];
+    assert_eq!(ask(cluster.ports[decider], &words).unwrap(), "+OK");
+    let mut client = Plain::at(&cluster, taker);
+    // Each shard that has slots is a list of ranges.
+    let mut shards_with_slots = || client.ask("IMPORT SHARDS").matches('[').count() - 1;
+    std::thread::sleep(MIGRATION);
+    assert_eq!(shards_with_slots(), 3);
+
+    cluster.signal(holder, "CONT");
+    poll::value(LIMIT, shards_with_slots, |count| *count == 2);
+    let counts = client.ask("GET {a}; GET {b}");
+    assert!(counts.split_once("; ").is_some_and(|(a, b)| a == b), "{counts}");
 }

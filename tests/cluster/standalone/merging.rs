@@ -28,7 +28,7 @@ pub(super) fn last_error(client: &mut Plain, requests: &str) -> String {
 fn refusals_name_the_remedy(cluster: &Cluster) {
     let (mut plain, home) = (Plain::at(cluster, 0), cluster.ports[leader(cluster, "a")]);
     for (requests, words) in [
-        ("MULTI; SET {a}1 v; SET {a}2 v; EXEC; RENAME a b", CROSS_SLOT),
+        ("MULTI; SET {a}1 v; SET {a}2 v; EXEC; RPOPLPUSH a b", CROSS_SLOT),
         ("EVAL return~1 2 a b", CROSS_SLOT),
         ("LMOVE a b LEFT LEFT", CROSS_SLOT),
         ("BLPOP a b 0", CROSS_SLOT),
@@ -55,7 +55,7 @@ fn refusals_name_the_remedy(cluster: &Cluster) {
         assert_eq!(last_error(&mut Plain(connect(home)), requests).trim_end_matches('.'), words);
     }
     assert!(last_error(&mut plain, "SET a v; LMOVE a b LEFT LEFT").contains(REMEDY), "behind a write");
-    let told = last_error(&mut plain, "MULTI; SET a 1; SET b 1; EXEC");
+    let told = last_error(&mut plain, "MULTI; SET b 1; EVAL return~1 1 a; EXEC");
     assert!(told.contains(REMEDY) && Redirect::parse(&told) == Some(Redirect::CrossSlot), "{told}");
     plain.says("COPY a {a}copy DB 0; DEL a {a}1 {a}2 {a}copy", "1; 4");
     for wrong in ["COPY a a DB x", "SORT a BY * LIMIT x y"] {
@@ -63,18 +63,16 @@ fn refusals_name_the_remedy(cluster: &Cluster) {
     }
 }
 
-/// Counts in keys of all shards, and checks every reply. A transaction over two slots works, or says why not yet.
+/// Counts in keys of all shards, and checks every reply. A script over two slots works, or says why not yet.
 fn count(cluster: &Cluster, node: usize, (rounds, is_over): (&AtomicUsize, &AtomicBool)) {
     let mut client = Plain::at(cluster, node);
     let increments = Vec::from_iter((0..KEYS).map(|n| format!("INCR count:{node}:{n}"))).join(";");
     while !is_over.load(Relaxed) {
         client.says(&increments, &vec![(rounds.load(Relaxed) + 1).to_string(); KEYS].join("; "));
-        let replies = client.send("MULTI; SET a 1; SET b 1; EXEC");
-        let reply = (0..replies).map(|_| client.0.next().unwrap().to_string()).last().unwrap();
-        assert!(
-            reply == "1) OK\n2) OK" || reply.contains(CROSS_SLOT) && reply.contains("ARRANGE SHARDS 1"),
-            "{reply}"
-        );
+        client.says("MULTI; SET a 1; SET b 1; EXEC", "OK; QUEUED; QUEUED; [OK OK]");
+        client.send("EVAL return~redis.call('mset','a',1,'b',1) 2 a b");
+        let reply = client.0.next().unwrap().to_string();
+        assert!(reply == "OK" || reply.contains(CROSS_SLOT) && reply.contains("ARRANGE SHARDS 1"), "{reply}");
         rounds.fetch_add(1, Relaxed);
     }
 }

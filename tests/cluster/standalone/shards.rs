@@ -48,14 +48,14 @@ fn requests_go_wherever_they_belong_and_some_span_all_shards() {
         }
     }
     assert_eq!(set(&scanned), set(&keys));
-    client.says("RENAME a b; MSETNX a 1 b 2; MOVE a 1; MSET a 1 b", "-CROSSSLOT; -CROSSSLOT; -ERR; -ERR");
+    client.says("RENAME a b; MSETNX a 1 b 2; MOVE a 1; MSET a 1 b", "-ERR; 1; -ERR; -ERR");
     client.says(
         "MULTI; SET a 1; SET b 1; EXEC; MULTI; DBSIZE; EXEC",
-        "OK; QUEUED; QUEUED; -CROSSSLOT; OK; -CROSSSLOT; -EXECABORT",
+        "OK; QUEUED; QUEUED; [OK OK]; OK; -CROSSSLOT; -EXECABORT",
     );
     let sha = client.ask("SCRIPT LOAD return~7");
     other.says(&tags.map(|tag| format!("EVALSHA {sha} 1 {tag}")).join(";"), "7; 7; 7");
-    other.says(&format!("DEL k0 k1 k2 none; UNLINK {keys}; RANDOMKEY"), "3; 37; (nil)");
+    other.says(&format!("DEL a b k0 k1 k2 none; UNLINK {keys}; RANDOMKEY"), "5; 37; (nil)");
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! Transactions and commands over the slots of several shards. The keys `a`, `b` and `c` are in three different ones.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
+use std::time::Duration;
 
 use slotcast_testkit::poll;
 
@@ -8,7 +9,7 @@ use super::tracking::Tracker;
 use super::{Plain, start};
 use crate::import_cases::shown;
 use crate::moment_cases::Stop;
-use crate::nodes::{Cluster, LIMIT, NODES, ask, is_arranged};
+use crate::nodes::{Cluster, LIMIT, NODES, ask, is_arranged, reported_figure};
 
 const ACCOUNTS: [&str; 6] = ["a", "b", "c", "d", "e", "f"];
 const BALANCE: i64 = 100;
@@ -97,12 +98,41 @@ fn tells_subscribers_and_caches(cluster: &Cluster, node: usize) {
         assert_eq!(tracker.ask(&format!("MULTI; GET {from}; RENAME {from} {to}; EXEC")), "[1 OK]");
         until_told(&mut tracker, &[from]);
     }
+    let mut subscriber = Plain::at(cluster, node + 1);
+    subscriber.ask("SUBSCRIBE __keyevent@0__:expired; SUBSCRIBE __keyevent@0__:del");
+    for request in ["COPY b a", "COPY b {b}near", "RENAME b {b}near"] {
+        let key = request.split(' ').next_back().unwrap();
+        client.says(&format!("SET {key} 1 PX 1"), "OK");
+        std::thread::sleep(Duration::from_millis(2));
+        client.ask(&format!("{request}; DEL {key}"));
+        for event in ["expired", "del"] {
+            assert_eq!(subscriber.next(), format!("[message __keyevent@0__:{event} {key}]"), "{request}");
+        }
+    }
     // What is read behind a write stays tracked, although the write is not announced.
     let mut silent = Tracker::at(cluster, node, "NOLOOP");
     for requests in ["SET a 1; GET a", "SET b 1; SET a 1; GET a"] {
         silent.ask(&format!("MULTI; {requests}; EXEC"));
         client.says("SET a 2", "OK");
         until_told(&mut silent, &["a"]);
+    }
+}
+
+fn wakes_waiters_in_every_shard(cluster: &Cluster, node: usize) {
+    let mut client = Plain::at(cluster, node);
+    for (requests, replies) in
+        [("RPUSH a x; RPUSH b x", "[1 1]"), ("RPUSH c x; COPY c a; RENAME c b", "[1 1 OK]")]
+    {
+        client.ask("DEL a b c");
+        let mut waiters = ["a", "b"].map(|key| {
+            let mut waiter = Plain::at(cluster, node + 1);
+            waiter.send(&format!("BLPOP {key} 0"));
+            waiter
+        });
+        let port = cluster.ports[(node + 1) % NODES];
+        cluster.eventually("both wait", || reported_figure(port, "clients", "blocked_clients") == 2);
+        assert_eq!(client.exec(requests), replies);
+        assert_eq!(waiters.each_mut().map(Plain::next), ["[a x]", "[b x]"]);
     }
 }
 
@@ -117,12 +147,13 @@ fn until_told(tracker: &mut Tracker, keys: &[&str]) {
 
 #[test]
 fn transactions_and_commands_span_shards_at_every_node() {
-    let cluster = with_relays("spanning", &["--notify-keyspace-events", "Eg"]);
+    let cluster = with_relays("spanning", &["--notify-keyspace-events", "Egx"]);
     for node in 0..NODES {
         let mut client = Plain::at(&cluster, node);
         answers_as_one_redis(&mut client);
         watches_keys_of_any_shard(&mut client, &mut Plain::at(&cluster, node + 1));
         tells_subscribers_and_caches(&cluster, node);
+        wakes_waiters_in_every_shard(&cluster, node);
     }
     assert!(ask(cluster.ports[0], &["RENAME", "a", "b"]).unwrap().starts_with("-CROSSSLOT"));
 }
@@ -155,6 +186,11 @@ fn what_is_too_large_or_finds_no_room_does_nothing() {
     client.says("SETRANGE b 100000 x; DEL a; MULTI; SET a 1; SET c 1", "100001; 1; OK; QUEUED; QUEUED");
     Plain::at(&cluster, 1).says("CONFIG SET maxmemory 50kb", "OK");
     client.says("EXEC; COPY b c; EXISTS a c; RENAME b a; RENAME a b", "-EXECABORT; -OOM; 0; OK; OK");
+    // Pipelined ones fail one by one, and the others count once.
+    client.says(
+        "RENAME b a; COPY a c; MULTI; EXISTS a; DEL c; EXEC; RENAME a b; EXISTS a b",
+        "OK; -OOM; OK; QUEUED; QUEUED; [1 0]; OK; 1",
+    );
     assert_eq!(client.exec("DEL b; DEL c"), "[1 0]");
 }
 
