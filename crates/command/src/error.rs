@@ -62,7 +62,7 @@ impl CommandError {
         Self(format!("ERR wrong number of arguments for '{}' command", name.to_lowercase()).into())
     }
 
-    /// Several databases are only on a single node.
+    /// A cluster's own ports have only database 0.
     pub fn not_in_cluster(name: &str) -> Self {
         Self(format!("ERR {} is not allowed in cluster mode", name.to_uppercase()).into())
     }

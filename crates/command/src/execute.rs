@@ -21,7 +21,7 @@ pub fn execute(command: &Command, keys: &mut Locked<'_>, args: Args<'_>, reply: 
     execute_across(command, std::slice::from_mut(keys), args, reply);
 }
 
-/// The same on those databases of a single node that the request is about, the selected one first.
+/// The same on those databases that the request is about, the selected one first.
 #[inline]
 pub fn execute_across(
     command: &Command,

@@ -66,7 +66,7 @@ fn several(command: &Command, args: Args<'_>) -> Result<Needs, NoKeys> {
     })
 }
 
-/// Whether it comes to keys in slots that its arguments don't name. Only a single node holds them all.
+/// Whether it comes to keys in slots that its arguments don't name. Only a whole database holds them all.
 pub fn reaches_beyond(command: &Command, args: Args<'_>) -> bool {
     command.keys.iter().any(|spec| matches!(spec.find, Find::ByContent))
         && SortOptions::parse(args, true).is_ok_and(|options| options.reaches_beyond(args.at(1)).is_some())

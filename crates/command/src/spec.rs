@@ -56,7 +56,7 @@ pub enum Run {
     Write(WriteFn),
     /// A function that runs a script, which may come to any key.
     Script(WriteFn),
-    /// A function over several databases of a single node; a cluster has one.
+    /// A function over several databases.
     Across(Beside, AcrossFn),
     /// The shard itself: a subcommand of [IMPORT](crate::import).
     Import,
@@ -180,7 +180,7 @@ pub struct Command {
     pub silent: bool,
     /// It also reads invalidation logs, as if they were streams (`session::commands::log_stream`).
     pub reads_logs: bool,
-    /// Only a single node has it: it is about several databases.
+    /// It is about several databases, so a cluster's own ports refuse it.
     pub alone: bool,
     /// It makes a string longer in place, within limits.
     pub grows: Option<GrowFn>,

@@ -67,7 +67,7 @@ pub struct Startup {
     pub is_dir_given: bool,
     /// Whether a setting has named `notify-keyspace-events`.
     pub are_events_given: bool,
-    /// Of a single node; a cluster has one.
+    /// Of a single node, or at a cluster's standalone port.
     pub databases: u32,
     pub enable_debug_command: DebugAccess,
     /// Threads that own connections; 0: one a core. Ask [`Startup::threads`].

@@ -1,4 +1,4 @@
-//! The databases of a single node as keyspaces, and what happens between two of them.
+//! The databases of a single node or a shard as keyspaces, and what happens between two of them.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use crate::memory::totals::Usage;
 use crate::{Keyspace, first_version};
 
 impl Keyspace {
-    /// A database of a single node, of which this is the first; made now if it was not used yet.
+    /// One of the databases of which this is the first; made now if it was not used yet.
     pub fn database(self: &Arc<Self>, number: u32) -> &Arc<Self> {
         if number == 0 {
             return self;

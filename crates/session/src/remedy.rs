@@ -9,8 +9,8 @@ use crate::context::Context;
 const NUMBERED: &str = "This needs all keys in one shard: use a numbered database (SELECT 1, or /1 at the end of the URL), \
     or merge the shards with CLUSTER ARRANGE SHARDS 1";
 /// Until an upgrade has brought numbered databases to several shards.
-const MERGE: &str =
-    "This needs a cluster of one shard: CLUSTER ARRANGE SHARDS 1 merges the shards and keeps the keys";
+const MERGE: &str = "This needs a cluster of one shard: CLUSTER ARRANGE SHARDS 1 merges the shards and keeps the keys. \
+    Once all nodes are upgraded, a numbered database (SELECT 1) does as well";
 const MERGING: &str = "CLUSTER ARRANGE SHARDS 1 is still merging the shards: try again when CLUSTER ARRANGE lists no more steps";
 
 /// `error` refuses something that works with one shard. At other ports it stays as it is.

@@ -324,7 +324,7 @@ impl<'a> Router<'a> {
     }
 }
 
-/// In a cluster all keys of a transaction share one slot, unless one shard has all of their database.
+/// In one log entry all keys of a transaction share a slot, unless their database is whole. Others may [span shards](super::spanning).
 fn require_same_slot(
     turn: &Turn<'_>,
     session: &Session,

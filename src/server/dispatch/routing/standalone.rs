@@ -41,8 +41,9 @@ pub(crate) const NO_REPLICA: CommandError =
 const FOR_ALL_SHARDS: CommandError =
     CommandError::text("ERR This command changes all shards, and cannot be part of a transaction");
 /// Only until all nodes know [`version::WHOLE_DATABASES`].
-const DIVIDED: CommandError =
-    CommandError::text("ERR The cluster has several shards now, and only database 0");
+const DIVIDED: CommandError = CommandError::text(
+    "ERR The cluster has several shards now, and only database 0 until all nodes are upgraded",
+);
 
 /// Whether a follower may serve its node's standalone clients.
 pub(crate) fn keeps_up(follower: &Group) -> bool {
