@@ -40,6 +40,14 @@ pub enum Outcome {
     Unknown,
 }
 
+/// Why a request has no replies.
+pub enum Silence {
+    /// The node was gone before.
+    Unsent,
+    /// The connection has broken, or the client has given it up.
+    Lost,
+}
+
 /// See the module's documentation.
 pub struct Client {
     pub number: usize,
@@ -122,15 +130,29 @@ impl Client {
 
     /// Has a request done by a node; otherwise whom to ask instead, if that was said.
     pub async fn request_at(&mut self, node: usize, request: &Request) -> Result<Outcome, Option<usize>> {
+        match self.exchange(node, request).await.map(|replies| connection::read(request, replies)) {
+            Ok(Answer::Replies(replies)) => {
+                self.pause(1).await;
+                self.remember(node, request, &replies);
+                Ok(Outcome::Replies(replies))
+            }
+            Ok(Answer::Moved(node)) => Err(Some(node)),
+            Ok(Answer::Uncertain) | Err(Silence::Lost) => Ok(Outcome::Unknown),
+            Ok(Answer::Refused) | Err(Silence::Unsent) => Err(None),
+        }
+    }
+
+    /// Sends a request to a node, and returns its replies as they are.
+    pub async fn exchange(&mut self, node: usize, request: &Request) -> Result<Vec<Frame>, Silence> {
         self.hear();
         if self.connections[node].is_none() {
-            let door = self.doors.lock()[node].clone().ok_or(None)?;
+            let door = self.doors.lock()[node].clone().ok_or(Silence::Unsent)?;
             self.connections[node] =
                 Some(Connection::new(door.connect(self.kind.port()), self.kind, self.database, request));
         }
         let Some(count) = self.connections[node].as_mut().and_then(|there| there.send(request)) else {
             self.disconnect(node);
-            return Err(None);
+            return Err(Silence::Unsent);
         };
         let patience = Duration::from_millis(self.rng.random_range(self.patience.clone()));
         let replies = timeout(patience, self.replies(node, count)).await.ok().flatten();
@@ -140,21 +162,11 @@ impl Client {
         if let Some(redirect) = replies.iter().flatten().find(is_redirect).filter(|_| self.kind.is_plain()) {
             self.trace.violation(format!("node {node} tells a plain client {redirect:?}"));
         }
-        match replies.map(|replies| connection::read(request, replies)) {
-            Some(Answer::Replies(replies)) => {
-                self.pause(1).await;
-                self.remember(node, request, &replies);
-                Ok(Outcome::Replies(replies))
-            }
-            Some(Answer::Moved(node)) => Err(Some(node)),
-            Some(Answer::Uncertain) => Ok(Outcome::Unknown),
-            Some(Answer::Refused) => Err(None),
-            None => {
-                self.disconnect(node);
-                self.at = self.rng.random_range(0..self.connections.len());
-                Ok(Outcome::Unknown)
-            }
+        if replies.is_none() {
+            self.disconnect(node);
+            self.at = self.rng.random_range(0..self.connections.len());
         }
+        replies.ok_or(Silence::Lost)
     }
 
     /// Whether WATCH is still in force at the node asked last: it ends with its connection.

@@ -9,13 +9,15 @@
 //!
 //! `SIMULATION_SEED=n cargo test --test simulation one_seed -- --nocapture` shows seed n, event by event;
 //! `SIMULATION_SEEDS=1000` runs so many; `SIMULATION_FROM=n` from there on. A third as many runs with early [`fills`] come on top, and
-//! as many in which nodes are [`given_up`], and in which a larger cluster fails in [part](partial). Others have any [`scale`].
+//! as many in which nodes are [`given_up`], and in which a larger cluster fails in [part](partial). Others have any [`scale`],
+//! or a [`coordinator`] that dies.
 //! `SIMULATION_LOG=debug` adds the nodes' logs, and openraft's.
 
 mod absence;
 mod bad_disks;
 mod client;
 mod connection;
+mod coordinator;
 mod door;
 mod entropy;
 mod faults;
@@ -44,7 +46,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use crate::runs::{Broken, Run, number, run, run_all};
-use crate::setting::{FILL_SEEDS, GIVEN_UP_SEEDS, PARTIAL_SEEDS, SCALE_SEEDS};
+use crate::setting::{COORDINATOR_SEEDS, FILL_SEEDS, GIVEN_UP_SEEDS, PARTIAL_SEEDS, SCALE_SEEDS};
 use crate::trace::Trace;
 use crate::wire::Lie;
 
@@ -125,6 +127,11 @@ fn seeds_that_once_failed_hold() {
 #[test]
 fn ten_nodes_lose_a_zone_grow_and_shrink() {
     assert_all_pass(&[SCALE_SEEDS + 10_002]);
+}
+
+#[test]
+fn a_dead_coordinators_keys_are_free_within_two_seconds() {
+    assert_all_pass(&[1, 2, 3, 4].map(|case| COORDINATOR_SEEDS + case));
 }
 
 #[test]

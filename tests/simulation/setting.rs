@@ -30,6 +30,8 @@ pub const GIVEN_UP_SEEDS: u64 = 2_000_000;
 pub const PARTIAL_SEEDS: u64 = 3_000_000;
 /// Behind this one, a seed's thousands are the number of nodes in a cluster that [grows and shrinks](crate::scale).
 pub const SCALE_SEEDS: u64 = 4_000_000;
+/// In those behind this one, a transaction's [coordinator dies](crate::coordinator).
+pub const COORDINATOR_SEEDS: u64 = 5_000_000;
 
 /// `cluster-require-full-coverage`.
 pub fn requires_full_coverage(seed: u64) -> bool {
@@ -64,6 +66,7 @@ impl Layout {
     /// A run's layout.
     pub fn of(seed: u64) -> Layout {
         match seed % 17 {
+            _ if seed > COORDINATOR_SEEDS => Layout::Usual,
             _ if seed > SCALE_SEEDS => Layout::Zoned((seed - SCALE_SEEDS) as usize / 1000),
             _ if seed > PARTIAL_SEEDS => Layout::Seven,
             _ if is_full(seed) => Layout::Usual,

@@ -6,13 +6,15 @@ use std::time::Duration;
 
 use rand::RngExt;
 use slotcast_verify::bank::Bank;
-use slotcast_verify::bank::teller::{Answer, Line, Manner, Teller, Words};
+use slotcast_verify::bank::line::{Answer, Line, Manner, Operation, Words, answers, commands};
+use slotcast_verify::bank::teller::Teller;
+use slotcast_wire::args::OwnedArgs;
 use slotcast_wire::frame::Frame;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
-use crate::client::{Client, Outcome};
-use crate::connection::{Kind, Request};
+use crate::client::{Client, Silence};
+use crate::connection::{self, Kind, Request};
 use crate::setting::Layout;
 use crate::world::World;
 
@@ -74,7 +76,7 @@ async fn work(mut teller: Teller<Plain>, next_fault: Arc<AtomicU64>, stop: Arc<A
             }
             None => {
                 sleep(Duration::from_millis(pause)).await;
-                teller.work().await
+                teller.work_on_lack().await
             }
         };
     }
@@ -94,33 +96,43 @@ impl Line for Plain {
         self.client.trace.moment()
     }
 
-    async fn send(&mut self, requests: Vec<Words>, manner: Manner) -> Answer {
+    async fn send(&mut self, operations: &[Operation]) -> Vec<Answer> {
         let Plain { client, node, duration } = self;
+        let manner = operations[0].manner;
         if manner == Manner::Watched && !client.is_connected_to(*node) {
-            return Answer::Refused;
+            return vec![Answer::Refused; operations.len()];
         }
         client.patience = if manner == Manner::Abandoned { 0..*duration } else { PATIENCE..PATIENCE + 1 };
-        let commands = requests.iter().map(|words| words.iter().collect()).collect();
-        let request = if manner == Manner::Pipeline {
-            Request::Commands(commands)
-        } else {
-            Request::Transaction(commands)
-        };
         let sent = client.trace.now();
-        let answer = match client.request_at(*node, &request).await {
-            Ok(Outcome::Replies(replies)) if manner != Manner::Pipeline && replies == [Frame::Null] => {
-                Answer::Refused
-            }
-            Ok(Outcome::Replies(replies)) => Answer::Done(replies),
-            Ok(Outcome::Unknown) => Answer::Unknown,
-            Ok(Outcome::Refused) | Err(_) => Answer::Refused,
+        let answers = match client.exchange(*node, &Request::Commands(encoded(&commands(operations)))).await {
+            Ok(replies) => answers(operations, replies, read),
+            Err(Silence::Lost) => vec![Answer::Unknown; operations.len()],
+            Err(Silence::Unsent) => vec![Answer::Refused; operations.len()],
         };
-        let outcome = if let Answer::Done(_) = answer { "Done".into() } else { format!("{answer:?}") };
-        let shown = Vec::from_iter(requests.iter().take(2).map(|words| match &words[0][..] {
-            "EVAL" => format!("EVAL {}", words[2..].join(" ")),
-            _ => words.join(" "),
-        }));
-        client.trace.note(format!("teller at node {node} since {sent}, {manner:?} {shown:?}: {outcome}"));
-        answer
+        for (Operation { requests, manner }, answer) in operations.iter().zip(&answers) {
+            let outcome = if let Answer::Done(_) = answer { "Done".into() } else { format!("{answer:?}") };
+            let shown = Vec::from_iter(requests.iter().take(2).map(|words| match &words[0][..] {
+                "EVAL" => format!("EVAL {}", words[2..].join(" ")),
+                _ => words.join(" "),
+            }));
+            client.trace.note(format!("teller at node {node} since {sent}, {manner:?} {shown:?}: {outcome}"));
+        }
+        answers
+    }
+}
+
+fn encoded(requests: &[Words]) -> Vec<OwnedArgs> {
+    requests.iter().map(|words| words.iter().collect()).collect()
+}
+
+fn read(operation: &Operation, replies: Vec<Frame>) -> Answer {
+    let is_transaction = operation.manner != Manner::Pipeline;
+    let requests = encoded(&operation.requests);
+    let request = if is_transaction { Request::Transaction(requests) } else { Request::Commands(requests) };
+    match connection::read(&request, replies) {
+        connection::Answer::Replies(replies) if is_transaction && replies == [Frame::Null] => Answer::Refused,
+        connection::Answer::Replies(replies) => Answer::Done(replies),
+        connection::Answer::Uncertain => Answer::Unknown,
+        connection::Answer::Refused | connection::Answer::Moved(_) => Answer::Refused,
     }
 }

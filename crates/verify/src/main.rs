@@ -250,6 +250,7 @@ async fn verify_nodes(flags: &Flags, seed: u64) -> Result<bool, String> {
     if let Some(gauge) = &gauge {
         gauge.filled().await;
     }
+    transfers::make_up(&bank).await;
     workload::finish(&stop, tasks).await?;
     let mut findings = look(&records, Client::new(u16::MAX, nodes.clone(), seed)).await;
     findings.torn = transfers::check(&bank, &nodes).await;

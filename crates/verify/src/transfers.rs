@@ -6,14 +6,15 @@ use std::time::{Duration, Instant};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 use slotcast_verify::bank::Bank;
-use slotcast_verify::bank::teller::{Answer, Line, Manner, Teller, Words};
+use slotcast_verify::bank::line::{Answer, Line, Manner, Operation, answers, commands};
+use slotcast_verify::bank::teller::Teller;
 use slotcast_wire::frame::Frame;
 use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::sleep;
 
 use crate::client::{Outcome, is_passing, outcome};
 use crate::clock;
-use crate::connection::{Connection, request};
+use crate::connection::Connection;
 use crate::node::standalone_address;
 use crate::workload::Stop;
 
@@ -25,8 +26,8 @@ const THINK: Duration = Duration::from_millis(30);
 const PATIENCE: Duration = Duration::from_secs(12);
 /// A client that does not wait for its reply closes within this, which is about the time of a transaction.
 pub const CLOSING: Duration = Duration::from_millis(4);
-/// A healthy cluster has released all keys within this.
-const RELEASE: Duration = Duration::from_secs(5);
+/// A healthy cluster has released all keys within this. It allows three attempts, since an election can cost one its whole 5 s.
+const RELEASE: Duration = Duration::from_secs(15);
 
 /// Starts the clients, which work until they are told to stop.
 pub fn start(bank: &Bank, nodes: &[SocketAddr], seed: u64, stop: &Stop) -> Vec<JoinHandle<()>> {
@@ -37,16 +38,24 @@ pub fn start(bank: &Bank, nodes: &[SocketAddr], seed: u64, stop: &Stop) -> Vec<J
         tasks.push(spawn_local(async move {
             while !stop.get() {
                 sleep(teller.line.rng.random_range(Duration::ZERO..THINK)).await;
-                teller.work().await;
+                teller.work_on_lack().await;
             }
         }));
     }
     tasks
 }
 
+/// Gives the clients time for what they have not yet achieved, so that a short run on a slow machine passes too.
+pub async fn make_up(bank: &Bank) {
+    let began = Instant::now();
+    while bank.lack().is_some() && began.elapsed() < RELEASE {
+        sleep(THINK).await;
+    }
+}
+
 /// Has each node write and read all accounts, and returns all that was found wrong.
 pub async fn check(bank: &Bank, nodes: &[SocketAddr]) -> Vec<String> {
-    let mut violations = Vec::new();
+    let mut violations = Vec::from_iter(bank.lack());
     for (number, node) in (1..).zip(nodes) {
         let mut teller = teller(bank, *node, number);
         let began = Instant::now();
@@ -70,11 +79,6 @@ fn teller(bank: &Bank, node: SocketAddr, seed: u64) -> Teller<Plain> {
     Teller::new(bank, line, seed)
 }
 
-/// These requests between MULTI and EXEC.
-pub fn transaction(requests: &[Words]) -> Vec<Words> {
-    [&[request(&["MULTI"])], requests, &[request(&["EXEC"])]].concat()
-}
-
 /// A client that stays with one node, whatever becomes of that.
 struct Plain {
     node: SocketAddr,
@@ -87,31 +91,37 @@ impl Line for Plain {
         clock::now()
     }
 
-    async fn send(&mut self, requests: Vec<Words>, manner: Manner) -> Answer {
+    async fn send(&mut self, operations: &[Operation]) -> Vec<Answer> {
+        let manner = operations[0].manner;
         let mut connection = self.connection.take().filter(|connection| !connection.is_stale());
         if connection.is_none() && manner != Manner::Watched {
             connection = Connection::open(self.node).await.ok();
         }
-        let Some(mut connection) = connection else { return Answer::Refused };
-        let requests = if manner == Manner::Pipeline { requests } else { transaction(&requests) };
+        let Some(mut connection) = connection else { return vec![Answer::Refused; operations.len()] };
         let patience = match manner {
             Manner::Abandoned => self.rng.random_range(Duration::ZERO..CLOSING),
             _ => PATIENCE,
         };
-        let Ok(mut replies) = connection.exchange(&requests, patience).await else { return Answer::Unknown };
+        let Ok(replies) = connection.exchange(&commands(operations), patience).await else {
+            return vec![Answer::Unknown; operations.len()];
+        };
         self.connection = Some(connection);
-        match outcome(replies.clone()) {
-            Outcome::Unknown => Answer::Unknown,
-            Outcome::Refused(error) if is_expected(&error) => Answer::Refused,
-            // The teller judges any other error.
-            Outcome::Refused(error) => Answer::Done(vec![Frame::Error(error)]),
-            Outcome::Answer(_) if manner == Manner::Pipeline => Answer::Done(replies),
-            Outcome::Answer(_) => match replies.pop() {
-                Some(Frame::Array(replies)) => Answer::Done(replies),
-                Some(Frame::Null) => Answer::Refused,
-                other => Answer::Done(Vec::from_iter(other)),
-            },
-        }
+        answers(operations, replies, read)
+    }
+}
+
+fn read(operation: &Operation, replies: Vec<Frame>) -> Answer {
+    match outcome(replies) {
+        Outcome::Unknown => Answer::Unknown,
+        Outcome::Refused(error) if is_expected(&error) => Answer::Refused,
+        // The teller judges any other error.
+        Outcome::Refused(error) => Answer::Done(vec![Frame::Error(error)]),
+        Outcome::Answer(replies) if operation.manner == Manner::Pipeline => Answer::Done(replies),
+        Outcome::Answer(mut replies) => match replies.pop() {
+            Some(Frame::Array(replies)) => Answer::Done(replies),
+            Some(Frame::Null) => Answer::Refused,
+            other => Answer::Done(Vec::from_iter(other)),
+        },
     }
 }
 

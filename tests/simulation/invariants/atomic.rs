@@ -8,6 +8,14 @@ use crate::world::World;
 /// What the violations begin with.
 pub const WORDS: &str = "transfers:";
 
+/// Lets the clients work on until each kind of request across shards has been acknowledged. Mostly that is so already.
+pub fn require_work(world: &mut World, transfers: &Transfers) {
+    world.step_until(PATIENCE, |_| transfers.bank.lack().is_none());
+    if let Some(lack) = transfers.bank.lack() {
+        world.trace.violation(format!("{WORDS} {lack}"));
+    }
+}
+
 /// Has each node write and read all accounts, at its first attempt; how much was done, in words.
 pub fn check(world: &mut World, transfers: &Transfers, seed: u64) -> String {
     for node in 0..world.layout.nodes() {

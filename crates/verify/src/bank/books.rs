@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use crate::bank::{ACCOUNTS, BRANCHES};
+use crate::bank::{ACCOUNTS, BRANCHES, branch_of};
 
 /// Violations that are kept; later ones mostly follow from the first.
 const MAX_VIOLATIONS: usize = 8;
@@ -15,6 +15,15 @@ pub enum Fate {
     Acknowledged,
     Refused,
     Unknown,
+}
+
+/// What must have been acknowledged at least once, or the checks prove little.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Lack {
+    /// One between the first and the last branch, which are in different shards if there are several.
+    Transfer,
+    Audit,
+    TokenMove,
 }
 
 /// Accounts, and what each gains. That adds up to 0.
@@ -54,6 +63,7 @@ pub struct Books {
     sightings: Vec<Sighting>,
     /// The least and the most that each token's moves have added to each branch.
     moved: [[(i64, i64); BRANCHES]; TOKENS],
+    has_crossed: bool,
     token_moves: usize,
     audits: usize,
 }
@@ -84,6 +94,28 @@ impl Books {
 
     pub fn end_transfer(&mut self, number: usize, fate: Fate) {
         self.transfers[number].1 = fate;
+        let changes =
+            |branch| self.transfers[number].0.iter().any(|(account, _)| branch_of(*account) == branch);
+        self.has_crossed |= fate == Fate::Acknowledged && changes(0) && changes(BRANCHES - 1);
+    }
+
+    pub fn lack(&self) -> Option<Lack> {
+        let kinds = [
+            (Lack::Transfer, self.has_crossed),
+            (Lack::Audit, self.audits > 0),
+            (Lack::TokenMove, self.token_moves > 0),
+        ];
+        kinds.into_iter().find(|(_, is_done)| !is_done).map(|(lack, _)| lack)
+    }
+
+    /// Takes accounts and the lengths of their journals, as the replies to one write have shown them. None may shrink.
+    pub fn check_order(&mut self, lengths: &[(usize, usize)]) {
+        let mut last = [0; ACCOUNTS];
+        for &(account, length) in lengths {
+            if length < std::mem::replace(&mut last[account], length) {
+                self.inconsistency(format!("a pipeline is out of order in account {account}: {lengths:?}"));
+            }
+        }
     }
 
     pub fn saw(&mut self, account: usize, length: usize, during: Range<u64>) {
@@ -306,6 +338,30 @@ mod tests {
         assert_eq!(with_second_read(19..30), "");
         assert!(with_second_read(21..30).contains("account 0 lacks it"));
         assert!(closed(Fate::Unknown, [0, 0], |books| books.saw(0, 2, 1..2)).contains("never had"));
+    }
+
+    #[test]
+    fn a_pipeline_keeps_its_order_in_each_account() {
+        let in_order = |lengths: &[_]| closed(Fate::Refused, [0, 0], |books| books.check_order(lengths));
+        assert_eq!(in_order(&[(0, 4), (2, 2), (0, 4), (2, 6)]), "");
+        assert!(in_order(&[(0, 4), (2, 2), (0, 2)]).contains("out of order in account 0"));
+    }
+
+    #[test]
+    fn only_acknowledged_work_across_shards_ends_a_lack() {
+        let mut books = Books::default();
+        for (to, fate) in [(7, Fate::Unknown), (1, Fate::Acknowledged), (7, Fate::Acknowledged)] {
+            assert_eq!(books.lack(), Some(Lack::Transfer));
+            let number = books.begin_transfer(vec![(0, -5), (to, 5)]);
+            books.end_transfer(number, fate);
+        }
+        assert_eq!(books.lack(), Some(Lack::Audit));
+        books.audited(&Audit::default(), 1..2);
+        for fate in [Fate::Refused, Fate::Acknowledged] {
+            assert_eq!(books.lack(), Some(Lack::TokenMove));
+            books.end_move(0, 0, 3, fate);
+        }
+        assert_eq!(books.lack(), None);
     }
 
     #[test]

@@ -6,6 +6,7 @@
 //! from one moment on.
 
 mod books;
+pub mod line;
 pub mod teller;
 
 use std::ops::Range;
@@ -55,6 +56,12 @@ impl Bank {
     /// What was found wrong since the last call.
     pub fn take_violations(&self) -> Vec<String> {
         std::mem::take(&mut self.books().violations)
+    }
+
+    /// A violation, unless a transfer across shards, an audit and a token's move have been acknowledged. Closing the books counts too.
+    pub fn lack(&self) -> Option<String> {
+        let books = self.books();
+        books.lack().map(|lack| format!("too little was done: no {lack:?} among {}", books.summary()))
     }
 
     /// How much was done, in words.

@@ -7,7 +7,8 @@ use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
 use slotcast_wire::frame::Frame;
 
-use crate::bank::books::{Audit, Fate, Postings, TOKENS, entry};
+use crate::bank::books::{Audit, Fate, Lack, Postings, TOKENS, entry};
+use crate::bank::line::{Answer, Line, Manner, Operation, Words};
 use crate::bank::{ACCOUNTS, BRANCHES, Bank, branch_of};
 
 /// The error of a RENAME that has not found its token.
@@ -24,40 +25,33 @@ const TRANSFER: &str = "local replies = {}
     end
     return replies";
 
-/// A command and its arguments.
-pub type Words = Vec<String>;
-
-/// How requests are sent.
+/// What follows a transfer across shards in one write. A node joins each audit or move with the transfer before it, and executes them as one.
+/// It joins no transfer to an earlier one, because of its APPEND.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Manner {
-    /// One behind the other. At most the last one writes.
-    Pipeline,
-    /// Between MULTI and EXEC.
-    Transaction,
-    /// The same on the connection of the last requests, and not at all if that is closed.
-    Watched,
-    /// A transaction whose client closes a moment later, without waiting for the reply.
-    Abandoned,
+pub enum Sequel {
+    /// An audit.
+    Audit,
+    /// A second transfer, and an audit.
+    TransferAndAudit,
+    /// A token's move between the branches that the transfer leaves out, and an audit. That uses the move's slots, and so goes alone.
+    MoveAndAudit,
 }
 
-/// What came of requests.
-#[derive(Clone, Debug)]
-pub enum Answer {
-    /// Their replies; of a transaction, what EXEC has answered.
-    Done(Vec<Frame>),
-    /// They had no effect, perhaps because a watched key has changed.
-    Refused,
-    /// They may take effect once, at any time, or never.
-    Unknown,
+impl Sequel {
+    /// Each once.
+    pub const ALL: [Sequel; 3] = [Sequel::Audit, Sequel::TransferAndAudit, Sequel::MoveAndAudit];
 }
 
-/// A plain client's way to a standalone port.
-pub trait Line {
-    /// The time, on a clock that all of a bank's clients share.
-    fn now(&self) -> u64;
-
-    /// Sends requests, and repeats none that may have had an effect.
-    fn send(&mut self, requests: Vec<Words>, manner: Manner) -> impl Future<Output = Answer>;
+/// What an operation does, as the books know it.
+enum Purpose {
+    /// Its number.
+    Transfer(usize, Postings),
+    Move {
+        token: usize,
+        from: usize,
+        to: usize,
+    },
+    Audit,
 }
 
 /// One client of a bank.
@@ -81,8 +75,12 @@ impl<L: Line> Teller<L> {
     /// Does one thing at random; whether that was a request over several slots, and it was answered.
     pub async fn work(&mut self) -> bool {
         match self.rng.random_range(0..100) {
-            0..45 => self.transfer_across().await,
-            45..60 => self.open().await && self.audit().await,
+            0..35 => self.transfer_across().await,
+            35..50 => {
+                let sequel = Sequel::ALL[self.rng.random_range(0..Sequel::ALL.len())];
+                self.pipeline(sequel).await
+            }
+            50..60 => self.open().await && self.audit().await,
             60..75 => self.open().await && self.move_token().await,
             75..87 => {
                 self.transfer_within().await;
@@ -95,13 +93,61 @@ impl<L: Line> Teller<L> {
         }
     }
 
+    /// The same, but as long as the bank [lacks](Bank::lack) something, it tries that.
+    pub async fn work_on_lack(&mut self) -> bool {
+        let lack = self.bank.books().lack();
+        match lack {
+            Some(Lack::Transfer) => self.transfer_among_all().await,
+            // The audit finds the tokens.
+            Some(Lack::Audit | Lack::TokenMove) => {
+                self.open().await && self.audit().await && self.move_token().await
+            }
+            None => self.work().await,
+        }
+    }
+
     /// Moves money among two to four branches; whether that was acknowledged.
     pub async fn transfer_across(&mut self) -> bool {
-        let mut branches = Vec::from_iter(0..BRANCHES);
+        let accounts = self.draw_accounts(&[]);
+        self.transfer(&accounts, self.bank.is_whole).await
+    }
+
+    /// Changes every account in one transaction; whether that was acknowledged.
+    pub async fn transfer_among_all(&mut self) -> bool {
+        let postings = self.draw_postings(&Vec::from_iter(0..ACCOUNTS));
+        self.post(postings, Manner::Transaction, None).await
+    }
+
+    /// Sends a transfer and its sequel in one write; whether any of them was acknowledged.
+    pub async fn pipeline(&mut self, sequel: Sequel) -> bool {
+        if !self.open().await {
+            return false;
+        }
+        let second = match sequel {
+            Sequel::Audit => None,
+            Sequel::TransferAndAudit => Some(self.begin_transfer_without(&[])),
+            Sequel::MoveAndAudit => Some(self.begin_move()),
+        };
+        let first = match second {
+            Some((Purpose::Move { from, to, .. }, _)) => self.begin_transfer_without(&[from, to]),
+            _ => self.begin_transfer_without(&[]),
+        };
+        let audit = (Purpose::Audit, self.reading("STRLEN"));
+        self.perform([first].into_iter().chain(second).chain([audit])).await
+    }
+
+    /// One in each of two to four branches.
+    fn draw_accounts(&mut self, left_out: &[usize]) -> Vec<usize> {
+        let mut branches = Vec::from_iter((0..BRANCHES).filter(|branch| !left_out.contains(branch)));
         branches.shuffle(&mut self.rng);
         branches.truncate([2, 2, 3, 4][self.rng.random_range(0..4)]);
-        let accounts = Vec::from_iter(branches.iter().map(|branch| 2 * branch + self.rng.random_range(0..2)));
-        self.transfer(&accounts, self.bank.is_whole).await
+        branches.iter().map(|branch| 2 * branch + self.rng.random_range(0..2)).collect()
+    }
+
+    fn begin_transfer_without(&mut self, branches: &[usize]) -> (Purpose, Operation) {
+        let accounts = self.draw_accounts(branches);
+        let postings = self.draw_postings(&accounts);
+        self.begin_transfer(postings, Manner::Transaction, None)
     }
 
     async fn transfer_within(&mut self) {
@@ -137,8 +183,17 @@ impl<L: Line> Teller<L> {
         self.post(postings, Manner::Watched, Some(balances)).await
     }
 
-    /// As a pipeline, the transfer is one script.
     async fn post(&mut self, postings: Postings, manner: Manner, balances: Option<Vec<i64>>) -> bool {
+        self.perform([self.begin_transfer(postings, manner, balances)]).await
+    }
+
+    /// As a pipeline, the transfer is one script.
+    fn begin_transfer(
+        &self,
+        postings: Postings,
+        manner: Manner,
+        balances: Option<Vec<i64>>,
+    ) -> (Purpose, Operation) {
         let number = self.bank.books().begin_transfer(postings.clone());
         let mut requests = Vec::new();
         for (at, (account, amount)) in postings.iter().enumerate() {
@@ -157,15 +212,7 @@ impl<L: Line> Teller<L> {
             script.extend([1, 2].iter().flat_map(|at| requests.iter().map(|request| request[*at].clone())));
             requests = vec![script];
         }
-        let (answer, during) = self.send(requests, manner).await;
-        let mut books = self.bank.books();
-        books.end_transfer(number, fate(&answer));
-        let Answer::Done(replies) = answer else { return false };
-        let replies = if let [Frame::Array(of_script)] = &replies[..] { of_script } else { &replies };
-        for ((account, _), length) in postings.iter().zip(replies.iter().skip(1).step_by(2)) {
-            books.saw(*account, integer(length) as usize, during.clone());
-        }
-        true
+        (Purpose::Transfer(number, postings), Operation { requests, manner })
     }
 
     /// Reads two accounts outside any transaction, one after the other. The higher shard comes first, since a transfer takes effect there first.
@@ -192,6 +239,11 @@ impl<L: Line> Teller<L> {
     }
 
     async fn move_token(&mut self) -> bool {
+        let begun = self.begin_move();
+        self.perform([begun]).await
+    }
+
+    fn begin_move(&mut self) -> (Purpose, Operation) {
         let token = self.rng.random_range(0..TOKENS);
         let from = self.tokens[token];
         let to = (from + self.rng.random_range(1..BRANCHES)) % BRANCHES;
@@ -200,21 +252,14 @@ impl<L: Line> Teller<L> {
             _ => words(&["SMOVE", &self.bank.key(from, "tokens"), &self.bank.key(to, "tokens"), "token"]),
         };
         self.bank.books().begin_move(token, from, to);
-        let fate = match self.send(vec![request], Manner::Pipeline).await.0 {
-            Answer::Done(replies) if replies == [Frame::Integer(0)] => Fate::Refused,
-            answer => fate(&answer),
-        };
-        self.bank.books().end_move(token, from, to, fate);
-        // If the token was not there, that is as good a guess as any.
+        // If the token is not there, that is as good a guess as any.
         self.tokens[token] = to;
-        fate == Fate::Acknowledged
+        (Purpose::Move { token, from, to }, Operation { requests: vec![request], manner: Manner::Pipeline })
     }
 
     /// Reads all accounts in one transaction; whether that was answered.
     pub async fn audit(&mut self) -> bool {
-        let Some((audit, _, during)) = self.read_all("STRLEN").await else { return false };
-        self.bank.books().audited(&audit, during);
-        true
+        self.perform([(Purpose::Audit, self.reading("STRLEN"))]).await
     }
 
     /// The length of each journal, or why the accounts are not of one moment. It needs no books, and takes a bank without keys too.
@@ -229,8 +274,7 @@ impl<L: Line> Teller<L> {
 
     /// Writes to every account, reads all, and judges the books; whether both were answered. No other client may be at work.
     pub async fn close_books(&mut self) -> bool {
-        let postings = self.draw_postings(&Vec::from_iter(0..ACCOUNTS));
-        if !self.open().await || !self.post(postings, Manner::Transaction, None).await {
+        if !self.open().await || !self.transfer_among_all().await {
             return false;
         }
         let Some((audit, journals, during)) = self.read_all("GET").await else { return false };
@@ -240,8 +284,15 @@ impl<L: Line> Teller<L> {
         true
     }
 
-    /// `journal_read` is STRLEN, or GET for the journals themselves.
     async fn read_all(&mut self, journal_read: &str) -> Option<(Audit, Vec<Vec<u8>>, Range<u64>)> {
+        let Operation { requests, manner } = self.reading(journal_read);
+        let (Answer::Done(replies), during) = self.send(requests, manner).await else { return None };
+        let (audit, journals) = self.found(&replies);
+        Some((audit, journals, during))
+    }
+
+    /// An audit's requests. `journal_read` is STRLEN, or GET for the journals themselves.
+    fn reading(&self, journal_read: &str) -> Operation {
         let mut requests = Vec::new();
         for account in 0..ACCOUNTS {
             requests.push(words(&["GET", &self.bank.balance(account)]));
@@ -249,9 +300,11 @@ impl<L: Line> Teller<L> {
             let (verb, name) = [("EXISTS", "token"), ("SCARD", "tokens")][account % TOKENS];
             requests.push(words(&[verb, &self.bank.key(branch_of(account), name)]));
         }
-        let (Answer::Done(replies), during) = self.send(requests, Manner::Transaction).await else {
-            return None;
-        };
+        Operation { requests, manner: Manner::Transaction }
+    }
+
+    /// What the replies to an audit show, and the journals if it has read them.
+    fn found(&mut self, replies: &[Frame]) -> (Audit, Vec<Vec<u8>>) {
         let mut audit = Audit::default();
         let mut journals = Vec::new();
         for (account, replies) in replies.chunks_exact(3).enumerate() {
@@ -264,31 +317,75 @@ impl<L: Line> Teller<L> {
                 self.tokens[account % TOKENS] = branch_of(account);
             }
         }
-        Some((audit, journals, during))
+        (audit, journals)
     }
 
-    /// What is `Done` has one reply for each request, and no error.
+    /// Sends operations in one write, and enters what came of each in the books; whether any was acknowledged.
+    async fn perform(&mut self, begun: impl IntoIterator<Item = (Purpose, Operation)>) -> bool {
+        let (purposes, operations): (Vec<_>, Vec<_>) = begun.into_iter().unzip();
+        let (answers, during) = self.send_all(&operations).await;
+        let mut lengths = Vec::new();
+        let mut is_acknowledged = false;
+        for (purpose, answer) in purposes.into_iter().zip(answers) {
+            let mut fate = fate(&answer);
+            let replies = if let Answer::Done(replies) = answer { replies } else { Vec::new() };
+            match purpose {
+                Purpose::Transfer(number, postings) => {
+                    let mut books = self.bank.books();
+                    books.end_transfer(number, fate);
+                    let replies =
+                        if let [Frame::Array(of_script)] = &replies[..] { of_script } else { &replies };
+                    for ((account, _), length) in postings.iter().zip(replies.iter().skip(1).step_by(2)) {
+                        books.saw(*account, integer(length) as usize, during.clone());
+                        lengths.push((*account, integer(length) as usize));
+                    }
+                }
+                Purpose::Move { token, from, to } => {
+                    if replies == [Frame::Integer(0)] {
+                        fate = Fate::Refused;
+                    }
+                    self.bank.books().end_move(token, from, to, fate);
+                }
+                Purpose::Audit if fate == Fate::Acknowledged => {
+                    let (audit, _) = self.found(&replies);
+                    self.bank.books().audited(&audit, during.clone());
+                    lengths.extend(audit.lengths.into_iter().enumerate());
+                }
+                Purpose::Audit => {}
+            }
+            is_acknowledged |= fate == Fate::Acknowledged;
+        }
+        self.bank.books().check_order(&lengths);
+        is_acknowledged
+    }
+
     async fn send(&mut self, requests: Vec<Words>, manner: Manner) -> (Answer, Range<u64>) {
-        let count = requests.len();
+        let (mut answers, during) = self.send_all(&[Operation { requests, manner }]).await;
+        (answers.pop().unwrap_or(Answer::Unknown), during)
+    }
+
+    async fn send_all(&mut self, operations: &[Operation]) -> (Vec<Answer>, Range<u64>) {
         let began = self.line.now();
-        let verb = requests[0][0].clone();
-        let answer = match self.line.send(requests, manner).await {
-            Answer::Done(replies)
-                if replies.iter().any(|reply| reply.as_error().as_deref() == Some(NO_TOKEN)) =>
-            {
-                Answer::Refused
-            }
-            Answer::Done(replies)
-                if replies.len() != count || replies.iter().any(|reply| reply.as_error().is_some()) =>
-            {
-                self.bank
-                    .books()
-                    .violation(format!("{count} requests from {verb} on, {manner:?}, get {replies:?}"));
-                Answer::Unknown
-            }
-            answer => answer,
-        };
-        (answer, began..self.line.now())
+        let answers = self.line.send(operations).await;
+        let answers = operations.iter().zip(answers).map(|(operation, answer)| self.judge(operation, answer));
+        (answers.collect(), began..self.line.now())
+    }
+
+    /// What stays `Done` has one reply for each request, and no error.
+    fn judge(&self, Operation { requests, manner }: &Operation, answer: Answer) -> Answer {
+        let Answer::Done(replies) = &answer else { return answer };
+        if replies.iter().any(|reply| reply.as_error().as_deref() == Some(NO_TOKEN)) {
+            return Answer::Refused;
+        }
+        let count = requests.len();
+        if replies.len() != count || replies.iter().any(|reply| reply.as_error().is_some()) {
+            let verb = &requests[0][0];
+            self.bank
+                .books()
+                .violation(format!("{count} requests from {verb} on, {manner:?}, get {replies:?}"));
+            return Answer::Unknown;
+        }
+        answer
     }
 }
 

@@ -32,6 +32,9 @@ const GATE: [&str; 21] = [
     "sentinel-nospace",
 ];
 
+/// What `pairs` runs although no pair asks for it: transactions across shards beside a bad disk take three values together.
+const TRIPLES: [&str; 1] = ["follower-slowdisk-shards"];
+
 /// Six nodes, of which half have no replica of a given shard, under partial partitions.
 const SIX: [&str; 8] = [
     "cluster-oneway-shards",
@@ -114,7 +117,9 @@ fn parse<T: ValueEnum>(given: Option<&str>, name: &str) -> Result<T, String> {
 pub fn select(names: &[String]) -> Result<Vec<Run>, String> {
     match names {
         [] => GATE.into_iter().map(Run::named).collect(),
-        [only] if only == "pairs" => select(&[]).map(with_every_pair),
+        [only] if only == "pairs" => {
+            GATE.into_iter().chain(TRIPLES).map(Run::named).collect::<Result<_, _>>().map(with_every_pair)
+        }
         [only] if only == "six" => SIX.into_iter().map(Run::named).collect(),
         names => names.iter().map(|name| Run::named(name)).collect(),
     }
@@ -169,6 +174,12 @@ mod tests {
                 "{first} {second}"
             );
         }
+        let has_slow_transfers = |cell: &Vec<String>| {
+            ["slowdisk", "shards=true", "db=false", "transfers"]
+                .iter()
+                .all(|value| cell.iter().any(|own| own == value))
+        };
+        assert!(cells.iter().any(has_slow_transfers));
         assert!(runs.len() <= 90, "{} runs take too long", runs.len());
     }
 

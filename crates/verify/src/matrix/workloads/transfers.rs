@@ -5,7 +5,8 @@ use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use slotcast_verify::bank::Bank;
-use slotcast_verify::bank::teller::{Answer, Line, Manner, NO_TOKEN, Teller, Words};
+use slotcast_verify::bank::line::{Answer, Line, Manner, Operation, answers, commands};
+use slotcast_verify::bank::teller::{NO_TOKEN, Teller};
 use slotcast_wire::frame::Frame;
 use tokio::time::sleep;
 
@@ -13,7 +14,7 @@ use crate::clock;
 use crate::matrix::link::{Link, Outcome};
 use crate::matrix::scene::{Case, GLANCE, HANG, PREFIX};
 use crate::matrix::setup::Event;
-use crate::transfers::{CLOSING, transaction};
+use crate::transfers::CLOSING;
 
 /// Each at another node.
 const CLIENTS: usize = 3;
@@ -123,34 +124,38 @@ impl Line for Counter {
         clock::now()
     }
 
-    async fn send(&mut self, requests: Vec<Words>, manner: Manner) -> Answer {
+    async fn send(&mut self, operations: &[Operation]) -> Vec<Answer> {
+        let manner = operations[0].manner;
         // A link opens a connection only when it is asked to.
         if manner != Manner::Watched && !self.link.connect("").await {
-            return Answer::Refused;
+            return vec![Answer::Refused; operations.len()];
         }
-        match manner {
-            Manner::Pipeline => {
-                let mut replies = Vec::new();
-                for outcome in self.link.send(&requests).await {
-                    match outcome {
-                        Outcome::Done(reply) => replies.push(reply),
-                        Outcome::Refused => return Answer::Refused,
-                        Outcome::Unknown => return Answer::Unknown,
-                    }
-                }
-                Answer::Done(replies)
-            }
-            Manner::Abandoned => {
-                let after = self.time_to_close();
-                self.link.abandon(&transaction(&requests), after).await;
-                Answer::Unknown
-            }
-            Manner::Transaction | Manner::Watched => match self.link.transaction(&requests).await {
-                Outcome::Done(Frame::Array(replies)) => Answer::Done(replies),
-                Outcome::Done(Frame::Null) | Outcome::Refused => Answer::Refused,
-                Outcome::Done(other) => Answer::Done(vec![other]),
-                Outcome::Unknown => Answer::Unknown,
-            },
+        if manner == Manner::Abandoned {
+            let after = self.time_to_close();
+            self.link.abandon(&commands(operations), after).await;
+            return vec![Answer::Unknown; operations.len()];
+        }
+        answers(operations, self.link.send(&commands(operations)).await, read)
+    }
+}
+
+/// The teller judges the errors in a reply of EXEC.
+fn read(operation: &Operation, mut outcomes: Vec<Outcome>) -> Answer {
+    if operation.manner != Manner::Pipeline {
+        return match outcomes.pop() {
+            Some(Outcome::Done(Frame::Array(replies))) => Answer::Done(replies),
+            Some(Outcome::Done(Frame::Null) | Outcome::Refused) => Answer::Refused,
+            Some(Outcome::Done(other)) => Answer::Done(vec![other]),
+            Some(Outcome::Unknown) | None => Answer::Unknown,
+        };
+    }
+    let mut replies = Vec::new();
+    for outcome in outcomes {
+        match outcome {
+            Outcome::Done(reply) => replies.push(reply),
+            Outcome::Refused => return Answer::Refused,
+            Outcome::Unknown => return Answer::Unknown,
         }
     }
+    Answer::Done(replies)
 }
