@@ -4,7 +4,7 @@ import random
 import time
 
 from contents import assert_same
-from details import Exact, assert_same_details, details, dump, pairs
+from details import Exact, assert_same_details, dump, pairs
 from harness import Process, Redis, RedisCluster, Side, Slotcast, SlotcastCluster, caught_up, follow, new_port, slotcast, wait
 from resp import ReplyError
 from workload import library
@@ -136,7 +136,7 @@ def test_several_shards_take_numbered_databases() -> None:
     send(source, "RENAME a d; LMOVE list jobs LEFT LEFT; SORT list BY w* STORE sorted; COPY c a DB 2; MOVE c 3; SWAPDB 1 4", db=1)
     # The slot of `b` is in the first shard, which has the numbered databases too.
     send(source, "MSET a 0 b 0 c 0; MOVE b 2; SWAPDB 2 1")
-    source.pipeline(request.split() for request in "MULTI; INCR a; SELECT 1; INCR a; SELECT 3; FLUSHDB; EXEC".split(";"))
+    source.pipeline(request.split() for request in ("MULTI", "INCR a", "SELECT 1", "INCR a", "SELECT 3", "FLUSHDB", "EXEC"))
     source.call("SET", "long", "x" * 3_000_000, db=2)
     for last in ("PING", "FLUSHDB", "FLUSHALL"):
         source.call(last)
