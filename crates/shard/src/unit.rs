@@ -138,38 +138,53 @@ impl Shard {
         if watched.iter().any(|(key, stamp)| locked.stamp(key) != *stamp) {
             return Ok(None);
         }
+        let ends = self.execute_each(&mut locked, requests, (occasion, stopwatch), reply, |_, _| {});
+        self.conclude(&mut locked, occasion);
+        self.remember_again(requests.iter().copied(), occasion);
+        drop(locked);
+        self.attend_unless_logged(occasion);
+        Ok(Some(ends))
+    }
+
+    /// Executes a transaction's requests, and returns where each reply ends. `before_each` gets the number of the next one.
+    #[inline]
+    pub(crate) fn execute_each(
+        &self,
+        locked: &mut Locked<'_>,
+        requests: &[Resolved<'_>],
+        (occasion, stopwatch): (Occasion, &mut Stopwatch),
+        reply: &mut Reply<'_>,
+        mut before_each: impl FnMut(&mut Locked<'_>, usize),
+    ) -> Vec<usize> {
         let start = reply.mark();
         let mut ends = Vec::with_capacity(requests.len());
         let are_apart = occasion.rules >= version::SEED_PER_REQUEST;
         let mut is_answered = occasion.index.is_none() || occasion.asker.author.is_some();
         for (nth, (command, args)) in requests.iter().enumerate() {
+            before_each(locked, nth);
             if are_apart {
                 locked.reseed(seed_of(occasion.seed, nth));
             }
             is_answered =
-                is_answered && is_affordable(&locked, (command, *args), occasion, reply.mark() - start);
+                is_answered && is_affordable(locked, (command, *args), occasion, reply.mark() - start);
             // An entry's EVAL_RO changes which texts are known.
             if are_apart && !is_answered && !command.may_change(*args) && !command.runs_scripts() {
-                note_misses(command, &mut locked, *args);
+                note_misses(command, locked, *args);
                 continue;
             }
             if !command.is_write() {
                 self.remember((command, *args), occasion);
             }
             let mark = reply.mark();
-            let before = begin_lookups(&mut locked, command, occasion);
-            execute(command, &mut locked, *args, reply);
-            self.count_lookups(&locked, before);
+            let before = begin_lookups(locked, command, occasion);
+            execute(command, locked, *args, reply);
+            self.count_lookups(locked, before);
             stopwatch.lap();
             share_limit(reply, (start, mark), command.is_write());
-            note_misses(command, &mut locked, *args);
+            note_misses(command, locked, *args);
             if is_answered { ends.push(reply.mark() - start) } else { reply.truncate(mark) }
         }
-        self.conclude(&mut locked, occasion);
-        self.remember_again(requests.iter().copied(), occasion);
-        drop(locked);
-        self.attend_unless_logged(occasion);
-        Ok(Some(ends))
+        ends
     }
 
     /// Counts what a request of a transaction has looked up since [`begin_lookups`].

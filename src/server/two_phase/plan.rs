@@ -44,12 +44,14 @@ pub struct Share {
     pub wanted: Vec<Box<[u8]>>,
     /// ... and those that a tracking client reads so.
     tracked: Vec<Box<[u8]>>,
+    /// For each of `requests`, how many gathered ones came before it.
+    gathered_before: Vec<usize>,
 }
 
 impl Share {
     fn new(holder: Arc<Shard>) -> Self {
-        let (slots, watched, requests, wanted, tracked) = Default::default();
-        Share { holder, slots, watched, requests, wanted, tracked }
+        let (slots, watched, requests, wanted, tracked, gathered_before) = Default::default();
+        Share { holder, slots, watched, requests, wanted, tracked, gathered_before }
     }
 
     /// The requests that execute in the shard.
@@ -70,10 +72,11 @@ impl Share {
     /// As the log has it, with what was computed for it.
     pub fn part<'a>(&'a self, results: Option<&'a Results>) -> Part<'a> {
         let events = results.iter().flat_map(|results| &results.events);
-        let notifications = events.map(|it| Notification {
+        let notifications = events.map(|(nth, it)| Notification {
             class: it.event.class.letter(),
             name: it.event.name.as_bytes(),
             key: &it.key,
+            behind: self.gathered_before.partition_point(|before| before <= nth),
         });
         Part {
             is_resp3: false,
@@ -164,11 +167,7 @@ impl<'r, E, F: FnMut(u16) -> Result<Arc<Shard>, E>> Planner<'r, F> {
                 Some(Needs::Slots(_)) if is_split(command) => self.split(command, args)?,
                 Some(Needs::Slots(_)) => Source::Whole(self.gather(command, args.into())?),
                 // It is about scripts or functions, which all shards have.
-                _ => {
-                    let share = self.share_of(0)?;
-                    share.requests.push((command, args.into()));
-                    Source::Whole(Place::Shard(share.holder.id))
-                }
+                _ => Source::Whole(self.leave_to_shard(0, command, args.into())?),
             });
         }
         for mut share in self.shares.into_values() {
@@ -195,7 +194,13 @@ impl<'r, E, F: FnMut(u16) -> Result<Arc<Shard>, E>> Planner<'r, F> {
         {
             return self.gather(command, args);
         }
+        self.leave_to_shard(slot, command, args)
+    }
+
+    fn leave_to_shard(&mut self, slot: u16, command: &'static Command, args: OwnedArgs) -> Result<Place, E> {
+        let gathered = self.plan.gathered.len();
         let share = self.share_of(slot)?;
+        share.gathered_before.push(gathered);
         share.requests.push((command, args));
         Ok(Place::Shard(share.holder.id))
     }

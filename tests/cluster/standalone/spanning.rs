@@ -109,6 +109,11 @@ fn tells_subscribers_and_caches(cluster: &Cluster, node: usize) {
             assert_eq!(subscriber.next(), format!("[message __keyevent@0__:{event} {key}]"), "{request}");
         }
     }
+    client.says("MSET {c}1 1 {c}2 2 {c}3 3 {c}4 4", "OK");
+    client.exec("DEL {c}1; COPY {c}2 d; DEL {c}2; DEL {c}3; COPY {c}4 d; DEL {c}4");
+    for key in 1..=4 {
+        assert_eq!(subscriber.next(), format!("[message __keyevent@0__:del {{c}}{key}]"));
+    }
     // What is read behind a write stays tracked, although the write is not announced.
     let mut silent = Tracker::at(cluster, node, "NOLOOP");
     for requests in ["SET a 1; GET a", "SET b 1; SET a 1; GET a"] {

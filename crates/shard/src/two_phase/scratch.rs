@@ -86,8 +86,8 @@ pub struct Fetched<'a> {
 pub struct Results {
     /// As [`Part::results`](crate::two_phase::step::Part::results).
     pub requests: Vec<OwnedArgs>,
-    /// What has happened to its keys.
-    pub events: Vec<Occurrence>,
+    /// What has happened to its keys, each with the number of the request that has caused it.
+    pub events: Vec<(usize, Occurrence)>,
 }
 
 /// What the requests have come to.
@@ -154,6 +154,7 @@ fn compute(
     let seed = locked.seed();
     let mut computed = Computed::default();
     let mut reply = Reply::new(&mut computed.bytes, proto);
+    let mut events = Vec::new();
     locked.events.note(true);
     for (nth, (command, args)) in requests.iter().enumerate() {
         locked.reseed(seed_of(seed, nth));
@@ -166,6 +167,7 @@ fn compute(
         }
         share_limit(&mut reply, (0, mark), command.is_write());
         computed.ends.push(reply.mark());
+        events.extend(locked.events.take().into_iter().map(|occurrence| (nth, occurrence)));
     }
 
     let homes =
@@ -173,8 +175,8 @@ fn compute(
     let homes = BTreeMap::from_iter(homes);
     let home_of = |key: &[u8]| homes.get(key).copied().ok_or(Failure::Unreadable);
     computed.results.resize_with(fetched.len(), Results::default);
-    for occurrence in locked.events.take() {
-        computed.results[home_of(&occurrence.key)?].events.push(occurrence);
+    for (nth, occurrence) in events {
+        computed.results[home_of(&occurrence.key)?].events.push((nth, occurrence));
     }
     let changed = BTreeSet::from_iter(locked.effects()[loaded..].iter().filter_map(|effect| match effect {
         Effect::Key { key, .. } => Some(key.clone()),

@@ -53,6 +53,8 @@ pub struct Notification<'a> {
     pub name: &'a [u8],
     /// To which key it has happened.
     pub key: &'a [u8],
+    /// How many of its part's requests came before that command.
+    pub behind: usize,
 }
 
 /// What a transaction does in one shard. No request of it has keys of several slots.
@@ -96,6 +98,7 @@ impl<'a> Part<'a> {
             out.push(notification.class);
             put_short_bytes(out, notification.name);
             put_short_bytes(out, notification.key);
+            put_short(out, notification.behind as u64);
         });
         put_strings(out, &self.tracked);
     }
@@ -104,7 +107,12 @@ impl<'a> Part<'a> {
     pub fn read(from: &mut &'a [u8]) -> Result<Self, Malformed> {
         let notification = |from: &mut &'a [u8]| {
             let [class] = take(from)?;
-            Ok(Notification { class, name: read_short_bytes(from)?, key: read_short_bytes(from)? })
+            Ok(Notification {
+                class,
+                name: read_short_bytes(from)?,
+                key: read_short_bytes(from)?,
+                behind: read_number(from)?,
+            })
         };
         Ok(Part {
             is_resp3: read_flag(from)?,
@@ -289,7 +297,7 @@ mod tests {
             watched: vec![(b"w", KeyVersion::Absent(7))],
             requests: vec![b"request"],
             results: vec![b"result"],
-            notifications: vec![Notification { class: b'g', name: b"rename_to", key: b"k" }],
+            notifications: vec![Notification { class: b'g', name: b"rename_to", key: b"k", behind: 1 }],
             tracked: vec![b"t"],
         };
         let steps = [

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use slotcast_command::execute::execute;
 use slotcast_command::import::IMPORTING;
 use slotcast_keyspace::event::{Event, Occurrence};
-use slotcast_keyspace::locked::{Execution, Needs};
+use slotcast_keyspace::locked::{Execution, Locked, Needs};
 use slotcast_wire::reply::{Proto, Reply};
 use slotcast_wire::request::Request;
 use slotcast_wire::slot::slot_of;
@@ -19,10 +19,11 @@ use crate::forwarding::outcome::Told;
 use crate::forwarding::tag::Tag;
 use crate::log::proposal::{self, Unit};
 use crate::log::request::parse_logged;
+use crate::stopwatch::Stopwatch;
 use crate::two_phase::holds::Hold;
 use crate::two_phase::scratch::put_values;
 use crate::two_phase::step::{Part, TransactionId, TwoPhaseStep};
-use crate::unit::{Resolved, seed_of};
+use crate::unit::{Resolved, needs_of_all, seed_of};
 
 /// What a transaction says of its replies, as in [`PieceReply::Applied`](crate::asker::PieceReply::Applied).
 type Ends = Option<Option<Vec<usize>>>;
@@ -244,22 +245,13 @@ impl ShardMachine {
         let resolved = Vec::from_iter(
             parsed.iter().map(|(command, request, encoded)| (*command, request.args(encoded))),
         );
-        let (requests, results) = resolved.split_at(part.requests.len());
-
-        let ends =
-            shard.transaction(&[], requests, (occasion, &mut entry.stopwatch), reply).unwrap_or_default();
-        // Before the results, which may change what was read; and behind them, for what was read after that.
-        self.remember_tracked(part, occasion);
-        if !results.is_empty() {
-            self.store(results, part, occasion);
-            self.remember_tracked(part, occasion);
-        }
+        let ends = self.execute_resolved((part, &resolved), (occasion, &mut entry.stopwatch), reply);
         if let Some(departure) = &mut entry.departure {
             let executed = |nth| Occasion { seed: seed_of(occasion.seed, nth), ..occasion };
             departure.note_each(&shard.keyspace, &Vec::from_iter(part.all_requests()), &resolved, executed);
         }
         shard.holds.end(id);
-        Some(entry.note_ends(ends, requests.len(), occasion))
+        Some(entry.note_ends(Some(ends), part.requests.len(), occasion))
     }
 
     fn remember_tracked(&self, part: &Part<'_>, occasion: Occasion) {
@@ -270,22 +262,40 @@ impl ShardMachine {
         }
     }
 
-    /// Executes a part's results. Subscribers hear what the client's commands have done, and not how that was stored.
-    fn store(&self, results: &[Resolved<'_>], part: &Part<'_>, occasion: Occasion) {
-        let keys = results.iter().map(|(_, args)| args.at(1));
-        let mut locked = self.shard.lock_for(&needs_of(keys), occasion);
+    /// Executes the `resolved` requests and results of a part. Subscribers hear what the client's commands have done, in their order,
+    /// and not how that was stored.
+    fn execute_resolved(
+        &self,
+        (part, resolved): (&Part<'_>, &[Resolved<'_>]),
+        (occasion, stopwatch): (Occasion, &mut Stopwatch),
+        reply: &mut Reply<'_>,
+    ) -> Vec<usize> {
+        let shard = &self.shard;
+        let (requests, results) = resolved.split_at(part.requests.len());
+        let mut locked = shard.lock_for(&needs_of_all(&[], resolved, Execution::Replicated), occasion);
         locked.execution = Execution::Replicated;
+        let mut notifications = part.notifications.iter().peekable();
+        let mut events = Vec::new();
+        let mut note_until = |locked: &mut Locked<'_>, executed: usize| {
+            events.extend(locked.events.take());
+            while let Some(notification) = notifications.next_if(|next| next.behind <= executed) {
+                let event = Event::named(notification.class, notification.name);
+                events.extend(event.map(|event| Occurrence { event, key: notification.key.into() }));
+            }
+        };
+        let ends = shard.execute_each(&mut locked, requests, (occasion, stopwatch), reply, &mut note_until);
+        note_until(&mut locked, usize::MAX);
         let mut nowhere = Vec::new();
         for (command, args) in results {
             execute(command, &mut locked, *args, &mut Reply::new(&mut nowhere, Proto::Resp2));
         }
-        locked.events.replace(part.notifications.iter().filter_map(|notification| {
-            Some(Occurrence {
-                event: Event::named(notification.class, notification.name)?,
-                key: notification.key.into(),
-            })
-        }));
-        self.shard.conclude(&mut locked, occasion);
+        locked.events.replace(events.into_iter());
+        // Before the effects, which may change what was read; and behind them, for what was read after that.
+        self.remember_tracked(part, occasion);
+        shard.conclude(&mut locked, occasion);
+        self.remember_tracked(part, occasion);
+        shard.remember_again(requests.iter().copied(), occasion);
+        ends
     }
 }
 
