@@ -24,6 +24,8 @@ use crate::log::parts::{self, PART_BYTES};
 use crate::log::proposal::{Unit, Units, decode};
 use crate::log::request::parse_logged;
 use crate::log::selection::Sorted;
+use crate::two_phase::holds::Holds;
+use crate::two_phase::step::TwoPhaseStep;
 
 /// Units that write more keys count for every key.
 const MAX_KEYS: usize = 1 << 16;
@@ -77,13 +79,13 @@ impl WriteSet {
     }
 
     /// For a rehearsal, with nothing under way: confirms in the last of its units, which begins at `start`. Whether it has.
-    pub fn confirm_last(&mut self, keyspace: &Arc<Keyspace>, units: &mut [u8], start: usize) -> bool {
+    pub fn confirm_last(&mut self, applied: Applied<'_>, units: &mut [u8], start: usize) -> bool {
         if ComparedKeys::of(&units[start..]).is_empty() {
             return false;
         }
         self.read_on(units);
         self.candidates.retain(|candidate| candidate.version.start >= start);
-        confirm_untouched(keyspace, &self.candidates, units)
+        confirm_untouched(applied, &self.candidates, units)
     }
 
     fn read_on(&mut self, bytes: &[u8]) {
@@ -105,6 +107,16 @@ impl WriteSet {
                 Unit::Effects(effects) => {
                     for (_, request) in Sorted::of(selection, &[], &effects.requests().ok()?).ok()?.requests {
                         self.add(bytes, (None, request), parsed)?;
+                    }
+                }
+                // A finish names no keys. Its hold does, until that is applied and has taken their slots.
+                Unit::TwoPhase(body) => {
+                    if let TwoPhaseStep::Hold { part, .. } | TwoPhaseStep::Commit { part, .. } =
+                        TwoPhaseStep::read(body).ok()?
+                    {
+                        for request in part.all_requests() {
+                            self.add(bytes, (None, request), parsed)?;
+                        }
                     }
                 }
                 Unit::Follows { .. } | Unit::Unchanged { .. } => self.is_rehearsed = true,
@@ -185,14 +197,21 @@ pub(crate) fn may_confirm(entry: &[u8]) -> bool {
     rules.is_some_and(|rules| rules >= version::CONFIRMED_VACANCIES)
 }
 
-/// Confirms those whose keys no applied entry has touched. Whether there were any.
+/// What a shard's applied entries have left.
+pub(crate) type Applied<'a> = (&'a Arc<Keyspace>, &'a Holds);
+
+/// Confirms those whose keys no applied entry has touched or holds. Whether there were any.
 pub(crate) fn confirm_untouched(
-    keyspace: &Arc<Keyspace>,
+    (keyspace, holds): Applied<'_>,
     candidates: &[Candidate],
     bytes: &mut [u8],
 ) -> bool {
     let mut has_confirmed = false;
     for Candidate { database, key, version } in candidates {
+        // In this order: a hold ends after its part has executed.
+        if *database == 0 && holds.has(slot_of(key)) {
+            continue;
+        }
         let keys = Locked::new(keyspace.database(*database), &Needs::Slot(slot_of(key)), 0, 0, &Nobody);
         if let Some(version) = bytes.get_mut(version.clone()).filter(|it| keys.is_untouched_since(key, it)) {
             vacancy::confirm(version);
@@ -204,12 +223,18 @@ pub(crate) fn confirm_untouched(
 
 #[cfg(test)]
 mod tests {
+    use slotcast_base::id::GroupId;
     use slotcast_base::log_clock::LogTime;
     use slotcast_base::version::NEWEST;
     use slotcast_wire::args::OwnedArgs;
 
     use super::*;
-    use crate::log::proposal::{begin, put_request};
+    use crate::log::proposal::{begin, put_request, two_phase_unit};
+    use crate::two_phase::holds::Hold;
+    use crate::two_phase::step::{Part, TransactionId};
+
+    const FILL: &str = "set k v px 9 ifversion 1-absent-2";
+    const ID: TransactionId = TransactionId { life: 1, number: 1 };
 
     fn entry(lines: &[&str]) -> Vec<u8> {
         let mut entry = Vec::new();
@@ -231,8 +256,46 @@ mod tests {
     }
 
     #[test]
+    fn a_transaction_across_shards_opposes_for_its_own_keys_and_held_slots() {
+        let unopposed = |step: TwoPhaseStep<'_>| {
+            let mut under_way = UnderWay::default();
+            under_way.add([entry(&[]), two_phase_unit(&step)].concat().into(), None);
+            under_way.unopposed(&mut WriteSet::of_entry(&entry(&[FILL]))).len()
+        };
+        for (key, expected) in [("other", 1), ("k", 0)] {
+            let request = OwnedArgs::from_iter(["del", key]);
+            let part = Part { results: vec![request.encoded()], ..Part::default() };
+            assert_eq!(unopposed(TwoPhaseStep::Commit { id: ID, participants: Vec::new(), part }), expected);
+            let part = Part { requests: vec![request.encoded()], ..Part::default() };
+            let hold =
+                TwoPhaseStep::Hold { id: ID, decider: GroupId(2), waits: true, wanted: Vec::new(), part };
+            assert_eq!(unopposed(hold), expected);
+        }
+        assert_eq!(unopposed(TwoPhaseStep::Finish { id: ID, may_be_late: true }), 1);
+
+        let (keyspace, holds) = (Arc::new(Keyspace::new()), Holds::default());
+        let confirms = || {
+            let mut entry = entry(&["set k v ifversion 0-absent-0"]);
+            let candidates = WriteSet::of_entry(&entry).candidates;
+            confirm_untouched((&keyspace, &holds), &candidates, &mut entry)
+        };
+        let slots = vec![slot_of(b"k")];
+        let hold = Hold {
+            decider: GroupId(2),
+            since: 0,
+            extended: 0,
+            has_lapsed: false,
+            slots,
+            part: Vec::new().into(),
+        };
+        holds.begin(ID, hold);
+        assert!(!confirms());
+        holds.end(ID);
+        assert!(confirms());
+    }
+
+    #[test]
     fn a_write_of_the_key_that_is_not_applied_yet_opposes() {
-        const FILL: &str = "set k v px 9 ifversion 1-absent-2";
         for (ahead, expected) in
             [("del {k}other", 1), ("get k", 1), ("del {k}other k", 0), ("flushall", 0), ("eval return 0", 0)]
         {

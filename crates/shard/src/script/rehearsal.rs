@@ -109,7 +109,7 @@ impl Rehearse for Shard {
     }
 
     fn confirm(&self, candidates: &[Candidate], entry: &mut [u8]) -> bool {
-        confirm_untouched(&self.keyspace, candidates, entry)
+        confirm_untouched((&self.keyspace, &self.holds), candidates, entry)
     }
 
     fn selections(self: Arc<Self>) -> Vec<Selection> {
@@ -323,7 +323,11 @@ impl Rehearsal {
         self.units.extend_from_slice(bytes);
         // Before the overlay follows it, so that scripts see what apply will do.
         let has_confirmed = self.head.rules >= version::CONFIRMED_VACANCIES
-            && self.writes.confirm_last(&self.draft.shard.keyspace, &mut self.units, start);
+            && self.writes.confirm_last(
+                (&self.draft.shard.keyspace, &self.draft.shard.holds),
+                &mut self.units,
+                start,
+            );
         let confirmed = if has_confirmed { self.units[start..].to_vec() } else { Vec::new() };
         let unit = Units::of(&confirmed).next_whole().map_or(unit, |(.., confirmed)| confirmed);
         self.count += 1;
