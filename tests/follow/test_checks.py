@@ -119,8 +119,9 @@ def test_several_shards_take_no_writes_across_them() -> None:
     source, target = Redis(), SlotcastCluster()
     source.pipeline([("RPUSH", "a", 1, 2), ("RPOPLPUSH", "a", "b"), ("RENAME", "b", "c"), ("MSET", "d", 1, "e", 1)])
     follow(source, target, "--check").ends(0, "warning: the source has run RENAME, RPOPLPUSH,", "cluster-shards 1")
-    target.call("SET", "a", 1)
-    target.call("SET", "a", 1, db=2)
+    # The node that is asked counts its own replicas, which have applied what it has answered.
+    for db in (0, 2):
+        target.nodes[0].call("SET", "a", 1, db=db, port=target.standalone_ports[0])
     follow(source, f"{HOST}:{target.standalone_ports[0]}").ends(1, "not empty (keys: 2)")
 
 

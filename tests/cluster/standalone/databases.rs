@@ -4,13 +4,14 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 
 use slotcast_base::version::WHOLE_DATABASES;
 use slotcast_command::keys::databases::MIXED;
+use slotcast_testkit::poll;
 
 use super::merging::last_error;
 use super::near_caches::{cache_at, until_hit};
 use super::tracking::Tracker;
 use super::{OFFSET, Plain, leader, planned, serves_one_slot_in, start};
 use crate::moment_cases::Stop;
-use crate::nodes::{Cluster, NODES, ask, is_arranged};
+use crate::nodes::{Cluster, LIMIT, NODES, ask, is_arranged};
 
 /// Of the first shard, one node is the leader, one a follower, and one has no replica.
 const THREE_ROLES: [&str; 6] =
@@ -62,11 +63,9 @@ fn any_keys_go_together(client: &mut Plain) {
         "INCR a; SELECT 0; INCR c; SELECT 1; INCR c; GET c; SELECT 2; INCR a; SELECT 0; INCR c; GET a",
         "2; OK; 1; OK; 3; 3; OK; 3; OK; 2; zero!",
     );
-    let info = client.ask("INFO keyspace");
-    assert!(
-        ["db0:keys=2,", "db1:keys=1,", "db2:keys=1,", "db4:keys=1,"].iter().all(|line| info.contains(line)),
-        "{info}"
-    );
+    // INFO does not wait long for a leader's count.
+    let counts = ["db0:keys=2,", "db1:keys=1,", "db2:keys=1,", "db4:keys=1,"];
+    poll::value(LIMIT, || client.ask("INFO keyspace"), |info| counts.iter().all(|line| info.contains(line)));
     client.says(
         "FLUSHDB; SELECT 1; DBSIZE; FLUSHALL; DBSIZE; SELECT 16; SELECT 0",
         "OK; OK; 1; OK; 0; -ERR; OK",

@@ -12,6 +12,8 @@ use crate::standalone::{Plain, leader, start};
 
 /// Longer than the migration of a shard without keys takes.
 const MIGRATION: Duration = Duration::from_secs(3);
+/// Longer than a step of a transaction takes.
+const STEP: Duration = Duration::from_millis(50);
 
 #[test]
 fn health_names_a_hold_until_its_deciding_shard_is_back() {
@@ -70,18 +72,25 @@ fn a_deciding_shard_keeps_its_last_slots_while_another_may_ask_for_an_outcome() 
     let is_over = &AtomicBool::new(false);
     std::thread::scope(|scope| {
         let _stop = Stop(is_over);
-        // The records of the latest transactions are always there.
-        for _ in 0..4 {
-            let mut client = Plain::at(&cluster, taker);
-            scope.spawn(move || {
-                while !is_over.load(Relaxed) {
-                    client.ask("MULTI; INCR {b}; INCR {a}; EXEC");
-                    done.fetch_add(1, Relaxed);
-                }
-            });
-        }
-        cluster.eventually("transactions commit", || done.load(Relaxed) > 100);
-        cluster.signal(holder, "STOP");
+        let mut client = Plain::at(&cluster, taker);
+        scope.spawn(move || {
+            while !is_over.load(Relaxed) {
+                client.ask("MULTI; INCR {b}; INCR {a}; EXEC");
+                done.fetch_add(1, Relaxed);
+            }
+        });
+        // A transaction that has committed and is not answered has a record.
+        cluster.eventually("the holder stops between a commit and its finish", || {
+            cluster.signal(holder, "STOP");
+            std::thread::sleep(STEP);
+            let committed = Plain::at(&cluster, decider).ask("GET {a}").parse().unwrap_or(0);
+            std::thread::sleep(STEP);
+            let is_unfinished = committed > done.load(Relaxed);
+            if !is_unfinished {
+                cluster.signal(holder, "CONT");
+            }
+            is_unfinished
+        });
     });
     let id = ask(cluster.ports[taker], &["CLUSTER", "MYID"]).unwrap();
     let words = ["CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", "10923", "16383", "NODE", &id];

@@ -188,7 +188,11 @@ fn what_is_too_large_or_finds_no_room_does_nothing() {
     client.says("SETRANGE a 34000000 x; RENAME a b; EXISTS a; EXISTS b", "34000001; -ERR; 1; 0");
     let keys = Vec::from_iter((0..=200_000).map(|n| n.to_string())).join(" ");
     assert_eq!(client.exec(&format!("SET c 1; EXISTS {keys}")), "-EXECABORT");
-    client.says("SETRANGE b 100000 x; DEL a; MULTI; SET a 1; SET c 1", "100001; 1; OK; QUEUED; QUEUED");
+    // Each shard is full by itself: its leader hears of the other nodes' sizes and limits only a moment later.
+    for key in ["{a}full", "b", "{c}full"] {
+        client.says(&format!("SETRANGE {key} 100000 x"), "100001");
+    }
+    client.says("DEL a; MULTI; SET a 1; SET c 1", "1; OK; QUEUED; QUEUED");
     Plain::at(&cluster, 1).says("CONFIG SET maxmemory 50kb", "OK");
     client.says("EXEC; COPY b c; EXISTS a c; RENAME b a; RENAME a b", "-EXECABORT; -OOM; 0; OK; OK");
     // Pipelined ones fail one by one, and the others count once.
