@@ -61,8 +61,9 @@ impl Machine for Journal {
     fn stager(&self) -> Stager {
         let journal = self.clone();
         gathering(move |chunks| {
-            *journal.0.lock() = chunks;
+            // Counted first, since tests wait for the payloads and then ask for the count.
             journal.1.fetch_add(1, Ordering::Relaxed);
+            *journal.0.lock() = chunks;
             Ok(())
         })
     }
@@ -192,6 +193,13 @@ pub async fn becomes(group: &Group, what: &str, condition: impl FnMut(&GroupStat
         "in vain: {what}; the state is {:?}",
         *group.state().borrow()
     );
+}
+
+/// Waits until the log has taken `entries` and is back within `bytes`. A state is published only every 25 ms, so one with a small log
+/// may be from before the writes.
+pub async fn purged(group: &Group, entries: u64, bytes: usize) {
+    becomes(group, "the log to be purged", |state| state.last_log >= entries && state.log_bytes <= bytes)
+        .await;
 }
 
 pub fn propose(group: &Group, bytes: Bytes) -> oneshot::Receiver<Outcome> {

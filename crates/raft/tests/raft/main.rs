@@ -32,7 +32,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::cluster::{
     Cluster, GROUP, Journal, PATIENCE, PATIENT, becomes, eventually, host_of, in_virtual_time, network,
-    numbered, propose, write, write_all,
+    numbered, propose, purged, write, write_all,
 };
 
 #[tokio::test]
@@ -88,7 +88,7 @@ async fn a_new_member_catches_up_by_snapshot_and_takes_the_place_of_a_lost_one()
 
     write_all(&leader, (0..2_000).map(|n| numbered(n, 1000))).await;
     // Two megabytes written, an eighth kept: whoever starts from nothing needs a snapshot.
-    becomes(&leader, "the log to be purged", |state| state.last_log >= 2_000 && state.log_bytes <= LOG).await;
+    purged(&leader, 2_000, LOG).await;
     let (newcomer, journal) = cluster.nodes[home].join(24, LOG).await;
     leader.add_learner(24, cluster.nodes[home].as_member()).await.unwrap();
     becomes(&leader, "the learner to catch up", |state| {
@@ -215,10 +215,10 @@ async fn a_stalled_follower_keeps_no_log_alive_and_gets_a_snapshot_when_it_is_ba
         most = most.max(leader.state().borrow().log_bytes);
     }
     // It may grow for the three seconds that the stream's patience lasts.
-    becomes(&leader, "the log to be purged", |state| state.log_bytes <= LOG).await;
+    purged(&leader, 47 * 64, LOG).await;
     assert!(most < 2 << 20, "{most} bytes of log kept");
     let healthy = [11, 12, 13].into_iter().find(|id| *id != leader.member() && *id != stalled).unwrap();
-    becomes(cluster.group(healthy), "followers to purge too", |state| state.log_bytes <= LOG).await;
+    purged(cluster.group(healthy), 47 * 64, LOG).await;
     network.mend_all();
     let (_, journal) = cluster.members.iter().find(|(group, _)| group.member() == stalled).unwrap();
     eventually("the stalled one to catch up", || {

@@ -22,7 +22,8 @@ use slotcast_shard::log::proposal;
 use slotcast_wire::args::OwnedArgs;
 
 use crate::cluster::{
-    Cluster, GROUP, Journal, Node, Scratch, becomes, eventually, numbered, snapshots, write, write_all,
+    Cluster, GROUP, Journal, Node, Scratch, becomes, eventually, numbered, purged, snapshots, write,
+    write_all,
 };
 
 #[tokio::test]
@@ -35,7 +36,8 @@ async fn a_member_begins_with_what_it_saved() {
     write_all(&group, (0..1000).map(|n| numbered(n, 100))).await;
     assert_eq!(group.saved_snapshot(), None);
     let saved = group.save_snapshot(Demand::Background).await.unwrap();
-    assert_eq!((saved, group.saved_snapshot()), (group.state().borrow().last_applied, Some(saved)));
+    assert_eq!(group.saved_snapshot(), Some(saved));
+    becomes(&group, "to have applied just what it saved", |state| state.last_applied == saved).await;
     assert!(matches!(write(&group, "not in it").await, Outcome::Applied { .. }));
     group.shutdown().await;
 
@@ -119,7 +121,7 @@ async fn filled(node: &Node, dir: Option<&Path>) -> (Group, Arc<Shard>) {
     let value = "x".repeat(500);
     let filling = (0..20_000).map(|n| entry(&["SET", &format!("{{{}}}{}", n % 500, n), &value]));
     write_all(&leader, filling).await;
-    becomes(&leader, "the log to lose its beginning", |state| state.log_bytes < 1 << 20).await;
+    purged(&leader, 20_000, 1 << 20).await;
     (leader, shard)
 }
 
@@ -182,7 +184,7 @@ async fn a_learner_catches_up_by_stream_while_writes_go_on_and_has_it_on_disk() 
     let cluster = Cluster::start(LOG).await;
     let leader = cluster.leader(&[11, 12, 13]).await;
     write_all(&leader, (0..2_000).map(|n| numbered(n, 1000))).await;
-    becomes(&leader, "the log to be purged", |state| state.log_bytes <= LOG).await;
+    purged(&leader, 2_000, LOG).await;
     let node = Node::start(4, None).await;
     let (learner, journal) = node.join_in(Some(&scratch.0), 24, LOG).await;
     leader.add_learner(24, node.as_member()).await.unwrap();
