@@ -23,6 +23,11 @@ export function explain(error, client) {
 
 /** @typedef {(error: unknown, what?: string) => void} Report `what`: what did not work because of it. */
 
+/** For a failure that no caller gets. An outage is no error. @param {Report} report @param {unknown} error @param {string} what @returns {undefined} */
+export function reportRefusal(report, error, what) {
+  if (isRefused(error) && !(error instanceof MisdirectedError)) report(error, what);
+}
+
 /**
  * Emits `error`. Without a listener that would end the process, so it becomes a process warning.
  * @param {import("node:events").EventEmitter<any>} emitter @returns {Report}

@@ -31,6 +31,17 @@ export function join(...parts) {
   return parts.some((part) => part instanceof Uint8Array) ? Buffer.concat(parts.map(bytesOf)) : parts.join("");
 }
 
+/** The id of a key behind a client's `keyPrefix`. @param {string | Buffer} prefix @param {Key} key */
+export const idUnder = (prefix, key) => idOf(prefix === "" ? key : join(prefix, key));
+
+/** The application's name for an id; none if it lacks the prefix. @param {string | Buffer} prefix @param {string} id */
+export function nameUnder(prefix, id) {
+  if (!prefix) return nameOf(id);
+  const bytes = bytesOf(nameOf(id));
+  const start = bytesOf(prefix);
+  return start.equals(bytes.subarray(0, start.length)) ? nameOf(idOf(bytes.subarray(start.length))) : undefined;
+}
+
 /** Each key once, in the order of their bytes. @param {Key[]} keys @returns {Key[]} */
 export function distinctInOrder(keys) {
   const ids = [...new Set(Array.from(keys).map(idOf))];
