@@ -21,6 +21,18 @@ export function explain(error, client) {
   return new MisdirectedError("the server is a node of a cluster: give the near cache a Cluster client, not a Redis client", { cause: error });
 }
 
+/**
+ * What a log may say of a failure. Keys can be session ids: the server puts them in quotes, and any other error may name them anywhere.
+ * @param {any} error @returns {string}
+ */
+export function withoutKeys(error) {
+  if (error instanceof MisdirectedError) return error.message;
+  if (error?.name === "ReplyError") return error.message.replace(/'.*/s, "...");
+  if (!(error instanceof Error)) return "an error";
+  const { code } = /** @type {{ code?: unknown }} */ (error);
+  return typeof code === "string" ? `${error.constructor.name} ${code}` : error.constructor.name;
+}
+
 /** @typedef {(error: unknown, what?: string) => void} Report `what`: what did not work because of it. */
 
 /** For a failure that no caller gets. An outage is no error. @param {Report} report @param {unknown} error @param {string} what @returns {undefined} */
