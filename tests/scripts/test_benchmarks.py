@@ -1,6 +1,7 @@
 """The sections of scripts/bench that make the manual's tables run, on real servers with a small cache."""
 
 import json
+import math
 import os
 import shutil
 import subprocess
@@ -9,6 +10,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+
+from benchmarks.sections.fleet.failover import elections
 
 ROOT = Path(__file__).resolve().parents[2]
 # A cache of 30 MB.
@@ -149,3 +152,37 @@ def test_growth_sets_every_scene(tmp_path: Path) -> None:
     rows, printed = bench(tmp_path, "--keys", "5000", "--only", "growth", "bystanders", "removal")
     assert {case.split()[0] for case in rows} == {"bystanders", "removal"}, printed
     assert all(row["goal"] and [len(sizes) for sizes in row["figures"].values()] == [2, 2] for row in rows.values()), printed
+
+
+@pytest.mark.long
+def test_a_small_fleet_is_measured_replayed_and_loses_a_node(tmp_path: Path) -> None:
+    size = ("--workers", "2", "--subscribers", "20", "--libraries", "django", "node")
+    rows, printed = bench(tmp_path, *size, "--only", "fleet", "other-prefix", "subscribers", "failover")
+    for case in ("django other-prefix", "node other-prefix"):
+        worker = rows[case]["figures"]["each second"]
+        assert worker["process_ms"] > 0 and worker["reads"] > worker["misses"] and rows[case]["goal"], printed
+    without, real, replayed = (side["commands"] for side in rows["subscribers without writes"]["figures"].values())
+    assert without < replayed and real < replayed, printed
+    kill = rows["failover 1"]["figures"]
+    assert kill["replayed"]["count"] == 18 and kill["replayed"]["moved"] >= 9 and kill["django"]["moved"] >= 1, printed
+    assert all(0 < kill[side]["last_confirmed_ms"] < math.inf for side in ("django", "replayed")), printed
+    assert kill["cluster"]["elections"] >= kill["cluster"]["shards_of_the_node"] > 0, printed
+
+
+@pytest.mark.long
+def test_python_hits_stand_beside_another_tree(tmp_path: Path) -> None:
+    rows, printed = bench(tmp_path, "--earlier-tree", ROOT, "--only", "hits", "python", "django")
+    assert len(rows) == 2 and all(row["ratios"]["ns / earlier"]["median"] > 0 for row in rows.values()), printed
+
+
+def test_only_one_election_for_each_shard_of_a_killed_node_is_needed() -> None:
+    def log(own: range, shards: range) -> str:
+        return "".join(f"shard-{shard}: {'this node' if shard in own else 'node 3cf9'} leads now (term 1)\n" for shard in shards)
+
+    # The victim, which is the first node, has handed shard 4 over before.
+    handed_over = "shard-4: this node leads now (term 2), was 3cf9\n"
+    before = [log(range(1, 5), range(1, 13)), log(range(5, 13), range(1, 13)) + handed_over]
+    needed = "".join(f"shard-{shard}: this node leads now (term 3)\n" for shard in (1, 2, 3))
+    further = "shard-1: node 5bc3 leads now (term 4)\nshard-4: this node leads now (term 3)\n"
+    assert elections(before, [before[0], before[1] + needed], 0) == {"shards_of_the_node": 3, "elections": 3, "further": 0}
+    assert elections(before, [before[0], before[1] + needed + further], 0)["further"] == 2

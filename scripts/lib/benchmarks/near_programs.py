@@ -8,20 +8,36 @@ from pathlib import Path
 
 from benchmarks.report import Sample
 from clusters import ROOT, TARGET
+from suites import PYTHON, install
 
 LIBRARIES = ("rust", "node")
+PYTHON_LIBRARIES = ("python", "django")
 LONGEST_RUN_S = 1800
+
+
+@cache
+def python_with(tree: Path) -> Sequence[object]:
+    """The command for a Python that has Django, redis-py and the near cache of `tree`. Nothing is written into another tree."""
+    install()
+    return ["env", f"PYTHONPATH={tree}/clients/python/src", PYTHON, *([] if tree == ROOT else ["-B"])]
+
+
+def node_package(tree: Path) -> Path:
+    """The folder of the near cache for Node. Only our own gets its dependencies installed."""
+    package = tree / "clients/node"
+    if tree == ROOT and not (package / "node_modules").exists():
+        subprocess.run(["npm", "ci", "--silent"], cwd=package, check=True)
+    return package
 
 
 @cache
 def near_program(library: str, name: str, tree: Path = ROOT) -> Sequence[object]:
     """The command that runs one with the library of `tree`. Nothing is written into another tree."""
     if library == "node":
-        package = ROOT / "clients/node"
-        if not (package / "node_modules").exists():
-            subprocess.run(["npm", "ci", "--silent"], cwd=package, check=True)
-        other = [] if tree == ROOT else ["--package", tree / "clients/node"]
-        return ["node", package / f"bench/{name}.js", *other]
+        other = [] if tree == ROOT else ["--package", node_package(tree)]
+        return ["node", node_package(ROOT) / f"bench/{name}.js", *other]
+    if library in PYTHON_LIBRARIES:
+        return [*python_with(tree), Path(__file__).with_name(f"python_{name}.py"), *(["--django"] if library == "django" else [])]
     target = TARGET if tree == ROOT else TARGET / "earlier" / tree.name
     build = ["cargo", "build", "--release", "--quiet", "--locked", "-p", "slotcast-near-cache", "--example", name]
     subprocess.run([*build, "--target-dir", str(target)], cwd=tree, check=True)
