@@ -56,7 +56,8 @@ struct Subject {
     cache: RefCell<Option<NearCache>>,
     policy: Policy,
     loaders: RefCell<HashMap<String, Arc<Loader>>>,
-    events: RefCell<Listener>,
+    /// Only once the cache is dropped, because a cache with a listener is never idle.
+    events: RefCell<Option<Listener>>,
     failures: RefCell<Failures>,
     dropped: Cell<u64>,
     errors: Cell<u64>,
@@ -67,16 +68,19 @@ impl Subject {
         let given = &call["options"];
         let policy = policy_of(given, &Policy { jitter: 0.0, refresh_at: 1.0, ..Policy::default() });
         let defaults = Options::new([format!("127.0.0.1:{}", call["port"])]);
+        let prefixes = given["prefixes"].as_array().into_iter().flatten();
         let options = Options {
             max_staleness: seconds(&given["max_staleness"]).unwrap_or(defaults.max_staleness),
             timeout: seconds(&given["timeout"]).unwrap_or(defaults.timeout),
             max_entries: given["max_entries"].as_u64().map_or(defaults.max_entries, |most| most as usize),
+            prefixes: prefixes.map(|prefix| text(prefix).to_owned().into()).collect(),
             policy: policy.clone(),
             ..defaults
         };
-        let cache = NearCache::connect(options).await?;
+        let database = given["database"].as_u64().unwrap_or(0).try_into().expect("a database's number");
+        let cache = NearCache::builder(options).database(database).connect().await?;
         Ok(Subject {
-            events: RefCell::new(cache.events()),
+            events: RefCell::default(),
             failures: RefCell::new(cache.failures()),
             cache: RefCell::new(Some(cache)),
             policy,
@@ -112,7 +116,7 @@ impl Subject {
             "scoped" => json!(String::from_utf8_lossy(&cache().scope(key()).key("member").await?)),
             "clear" => sent(cache().scope(key()).clear().await?),
             "close" => json!(cache().close().await),
-            "drop" => json!(self.cache.take().is_some()),
+            "drop" => json!(self.drop_cache()),
             "release" => json!(loader().released.send_replace(true)),
             "loads" => json!(loader().loads.load(Ordering::Relaxed)),
             "held" => json!(loader().held.load(Ordering::Relaxed)),
@@ -124,9 +128,19 @@ impl Subject {
         Ok(json!({ "value": value }))
     }
 
+    fn drop_cache(&self) -> bool {
+        self.count_dropped();
+        let Some(cache) = self.cache.take() else { return false };
+        self.events.replace(Some(cache.events()));
+        true
+    }
+
     fn count_dropped(&self) -> u64 {
+        if let Some(cache) = &*self.cache.borrow() {
+            self.dropped.set(cache.stats().recovery.dropped);
+        }
         let mut events = self.events.borrow_mut();
-        while let Some(event) = if_ready(events.next()) {
+        while let Some(event) = events.as_mut().and_then(|events| if_ready(events.next())) {
             if matches!(event, Event::Ended { end: End::Dropped, .. }) {
                 self.dropped.update(|count| count + 1);
             }

@@ -7,16 +7,17 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use rand::RngExt;
-use slotcast_wire::frame::Frame;
 use slotcast_wire::position::Position;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use crate::error::Error;
 use crate::events::{Events, Listener};
 use crate::failure::{Failures, Reporter};
+use crate::follow::demand::Demand;
 use crate::follow::follower::{Follower, MAX_UNHEARD, Starts};
+use crate::follow::idle::Idleness;
 use crate::hits::reports::report_hits;
 use crate::identity::Identity;
 use crate::memory::coarse::CoarseClock;
@@ -32,6 +33,7 @@ use crate::read::lease::Awaited;
 use crate::read::loading::{From, Load, Loading};
 use crate::scope::Scope;
 use crate::start::builder::Builder;
+use crate::start::contact::{find_nodes, permitted};
 use crate::start::syncing::Syncing;
 use crate::write::batch::Batch;
 use crate::write::cancellation::{Cleanup, WriteGuard};
@@ -44,8 +46,6 @@ use crate::write::recovery::{Ends, Recovery};
 use crate::write::tokens::Tokens;
 use crate::write::turns::Class;
 use crate::write::write_behind::WriteBehind;
-
-const NOTHING_TO_KEEP: &str = "there is no prefix of which this user may read all keys, so none can be kept";
 
 /// Where a value came from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -105,28 +105,6 @@ pub struct Stats {
     pub bytes: usize,
 }
 
-/// How the keys begin whose changes the user may be told; none: all.
-async fn permitted(cluster: &Cluster, deadline: Instant) -> Result<Vec<Bytes>, Error> {
-    let asked = cluster.ask_any(&["INVALIDATIONS", "PREFIXES"], deadline, read_permitted).await;
-    let permitted = asked.map_err(Error::Unserved)?;
-    if permitted.is_empty() {
-        return Err(Error::Refused(NOTHING_TO_KEEP.into()));
-    }
-    // An empty one stands for all.
-    Ok(permitted.into_iter().filter(|prefix| !prefix.is_empty()).collect())
-}
-
-/// The same, as a node says it.
-fn read_permitted(frame: &Frame, _: &str) -> Option<Vec<Bytes>> {
-    match frame {
-        Frame::Array(prefixes) => {
-            prefixes.iter().map(|prefix| prefix.as_bytes().map(Bytes::copy_from_slice)).collect()
-        }
-        // One of an earlier version doesn't know the question.
-        _ => frame.as_error().map(|_| vec![Bytes::new()]),
-    }
-}
-
 /// See the [crate's documentation](crate). Clones share everything.
 #[derive(Clone, Debug)]
 pub struct NearCache {
@@ -140,6 +118,7 @@ pub(crate) struct Setup {
     pub since: Vec<Position>,
     pub events: Events,
     pub name: Option<String>,
+    pub database: u32,
     pub newest_wins: bool,
     pub syncing: Option<Arc<Syncing>>,
 }
@@ -169,7 +148,7 @@ impl NearCache {
         NearCache::build(options, Setup::default()).await
     }
 
-    /// The same with a name, newest wins, start-up hooks or a store for positions.
+    /// The same with a database, a name, newest wins, start-up hooks or a store for positions.
     pub fn builder(options: Options) -> Builder {
         Builder::new(options)
     }
@@ -180,19 +159,17 @@ impl NearCache {
         options: Options,
         since: impl IntoIterator<Item = Position>,
     ) -> Result<(NearCache, Listener), Error> {
-        let (events, since) = (Events::default(), Vec::from_iter(since));
-        let listener = events.listen();
-        Ok((NearCache::build(options, Setup { since, events, ..Setup::default() }).await?, listener))
+        NearCache::builder(options).connect_since(since).await
     }
 
     pub(crate) async fn build(mut options: Options, setup: Setup) -> Result<NearCache, Error> {
-        let Setup { since, events, name, newest_wins, syncing } = setup;
+        let Setup { since, events, name, database, newest_wins, syncing } = setup;
         let identity = Identity::new(rand::random(), name);
         let newest = newest_wins.then(|| Newest::new(identity.id.clone()));
-        let cluster = Arc::new(Cluster::new(options.clone()));
+        let cluster = Arc::new(Cluster::new(options.clone(), database));
         let starts = Arc::new(Starts::default());
         let (coarse, origin, timeout) = (CoarseClock::start(), Instant::now(), options.timeout);
-        cluster.refresh(origin + timeout).await.map_err(Error::Unserved)?;
+        find_nodes(&cluster, origin + timeout).await?;
         if options.prefixes.is_empty() {
             options.prefixes = permitted(&cluster, origin + timeout).await?;
         }
@@ -203,6 +180,9 @@ impl NearCache {
         let recovery = Arc::new(Mutex::new(recovery));
         let awaited = Arc::<Awaited>::default();
         let (unheard, told) = mpsc::channel(MAX_UNHEARD);
+        let (evictions, eviction_rate) = watch::channel(Some(0));
+        let demand = Arc::new(Demand::new(options.max_entries > 0 && options.max_bytes > 0));
+        demand.note_policy(&options.policy);
         let fetching = Arc::new(Fetching {
             l1: l1.clone(),
             cluster: cluster.clone(),
@@ -217,6 +197,7 @@ impl NearCache {
             timeout,
             unheard,
             counts: Counts::default(),
+            demand: demand.clone(),
         });
         let (policy, max_deferred) = (Arc::new(options.policy.clone()), options.recovery.max_intents);
         let follower = Follower {
@@ -230,13 +211,16 @@ impl NearCache {
             origin,
             starts: starts.clone(),
             unheard: told,
+            demand,
+            idleness: Idleness::new(fetching.clone(), events.clone()),
+            evictions,
         };
         let recovering = Arc::new(Recovering::with(fetching.clone(), newest));
         let tasks = Mutex::new(vec![
             tokio::spawn(follower.run()),
             tokio::spawn(recovering.clone().run()),
             tokio::spawn(fetching.clone().probe()),
-            tokio::spawn(report_hits(fetching.clone())),
+            tokio::spawn(report_hits(fetching.clone(), eviction_rate)),
         ]);
         let loading = Arc::new(Loading::new(recovering, events.clone()));
         let tokens = Arc::new(Tokens::new(loading.clone(), events.reporter.clone(), max_deferred));
@@ -269,6 +253,12 @@ impl NearCache {
     /// # }
     /// ```
     pub fn with(&self, policy: Policy) -> NearCache {
+        self.fetching().demand.note_policy(&policy);
+        self.with_own(policy)
+    }
+
+    /// The same for a policy of the library's own, whose `stale_for` does not keep an idle cache following.
+    pub(crate) fn with_own(&self, policy: Policy) -> NearCache {
         NearCache { shared: self.shared.clone(), policy: Arc::new(policy) }
     }
 
@@ -539,7 +529,7 @@ impl NearCache {
     pub async fn del(&self, key: impl AsRef<[u8]>) -> Result<bool, Error> {
         let fenced = FencedWrite::new(self.fetching(), key.as_ref());
         let write = write_now(self.loading(), fenced, Class::Del, None, fenced.del());
-        Ok(matches!(self.tokens().beside(fenced.key, write).await?.0, Some(Frame::Integer(1..))))
+        Ok(self.tokens().beside(fenced.key, write).await?.0)
     }
 
     pub(crate) fn loading(&self) -> &Loading {
@@ -562,7 +552,7 @@ impl NearCache {
         if self.policy.stale_for > of_cache.stale_for { &self.policy } else { of_cache }
     }
 
-    /// What happens from now on.
+    /// What happens from now on. While a listener lives, the cache follows the stream even if it is idle.
     ///
     /// ```no_run
     /// # async fn example(cache: slotcast_near_cache::cache::NearCache) {
@@ -573,7 +563,9 @@ impl NearCache {
     /// # }
     /// ```
     pub fn events(&self) -> Listener {
-        self.shared.events.listen()
+        let listener = self.shared.events.listen();
+        self.fetching().demand.note_need();
+        listener
     }
 
     /// What fails in the background from now on.
@@ -630,7 +622,10 @@ impl NearCache {
     }
 
     /// Since when something may have been missed, of the shard for which that is longest ago; none: of some shard, ever.
+    ///
+    /// From the first call on, the cache follows the stream even if it is idle. That call may find it suspended since long ago.
     pub fn verified(&self) -> Option<Duration> {
+        self.fetching().demand.note_lasting_need();
         let Fetching { l1, origin, .. } = &*self.shared.fetching;
         let now = origin.elapsed();
         let shards = self.shared.starts.shards.lock().clone();
@@ -639,7 +634,9 @@ impl NearCache {
     }
 
     /// Where the stream of changes stands in the log of each shard that it has told of.
+    /// From the first call on, the cache follows the stream even if it is idle.
     pub fn cursors(&self) -> Vec<Position> {
+        self.fetching().demand.note_lasting_need();
         self.shared.fetching.l1.cursors()
     }
 

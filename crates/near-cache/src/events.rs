@@ -106,8 +106,8 @@ impl Default for Events {
 }
 
 impl Events {
-    pub(crate) fn observed_by(observer: Arc<dyn Observer>) -> Events {
-        Events { observer: Some(observer), ..Events::default() }
+    pub(crate) fn observed_by(self, observer: Arc<dyn Observer>) -> Events {
+        Events { observer: Some(observer), ..self }
     }
 
     /// Hears all that is told from now on.

@@ -47,7 +47,7 @@ impl Scope {
     pub(crate) fn new(cache: &NearCache, policy: &Policy, name: &[u8]) -> Scope {
         // While the cluster is away the word that is known here is as good as any.
         let policy = Policy { ttl: TTL, stale_for: TTL, jitter: 0.0, refresh_at: 1.0, ..policy.clone() };
-        Scope { cache: cache.with(policy), name: Bytes::copy_from_slice(name) }
+        Scope { cache: cache.with_own(policy), name: Bytes::copy_from_slice(name) }
     }
 
     /// A key's present name.

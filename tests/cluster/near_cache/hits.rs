@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use futures::future::try_join_all;
+use futures::future::{join_all, try_join_all};
 use slotcast_near_cache::options::{Login, Options};
 use tokio::time::sleep;
 
@@ -58,9 +58,11 @@ fn a_cache_that_only_hits_reports_to_the_new_leader() {
         try_join_all(BUSY.map(|key| near.set(key, "v", None))).await.unwrap();
         cluster.kill(1);
         in_step(&near).await;
-        for key in BUSY {
-            is_reported(&cluster, key, async || drop(near.get(key).await.unwrap())).await;
-        }
+        let near = &near;
+        join_all(
+            BUSY.map(|key| is_reported(&cluster, key, async move || drop(near.get(key).await.unwrap()))),
+        )
+        .await;
     });
 }
 

@@ -6,6 +6,7 @@ mod absences;
 mod events;
 mod faults;
 mod hits;
+mod idle;
 mod late_writes;
 mod loading;
 mod many;
@@ -15,7 +16,9 @@ mod outages;
 mod reads;
 mod starting;
 mod stores;
+mod tap;
 mod tokens;
+mod traffic;
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -3,9 +3,13 @@
 use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
+use futures::future::join_all;
 use slotcast_near_cache::cache::{NearCache, Source};
+use slotcast_near_cache::error::Error;
+use slotcast_near_cache::events::Event;
 use slotcast_near_cache::options::Options;
 use slotcast_testkit::authority::{Authority, directory};
+use slotcast_testkit::poll;
 use slotcast_testkit::ports::ports;
 use slotcast_testkit::proxy::{ANY_PORT, forward, listen, loopback};
 use slotcast_wire::frame::Frame;
@@ -155,6 +159,62 @@ async fn a_node_of_no_shard_serves_caches_through_a_failover_beside_other_databa
     until_hit(&caches[0], "a", "second").await;
     client.says("SWAPDB 0 1", "OK");
     until_hit(&caches[0], "a", "other").await;
+}
+
+/// Waits until the cache has heard of all that is written by now.
+async fn in_step(cache: &NearCache) {
+    let begun = Instant::now();
+    let is_in_step = async || cache.verified().is_some_and(|age| age < begun.elapsed());
+    poll::eventually(LIMIT, || format!("in step: {:?}", cache.stats()), is_in_step).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cache_holds_and_hears_only_its_own_database() {
+    let cluster = start("near-databases", &["--cluster-copies", "1"]);
+    let port = cluster.ports[(leader(&cluster, "b") + 1) % 3] + OFFSET;
+    let in_database = |port, database| NearCache::builder(options([port])).database(database);
+    let caches = [cache_at(port).await, in_database(port, 3).connect().await.unwrap()];
+    let mut client = Plain::at(&cluster, 0);
+    client.says("MSET a 0 b 0 c 0; SELECT 3; MSET a 3 b 3 c 3", "OK; OK; OK");
+    for key in KEYS {
+        until_hit(&caches[0], key, "0").await;
+        until_hit(&caches[1], key, "3").await;
+    }
+    assert_eq!(caches[1].stats().shards, 1);
+    loads_and_writes(&caches[1], "numbered").await;
+
+    client.says("SELECT 4; MSET a 4 b 4 c 4; FLUSHDB; SELECT 3", "OK; OK; OK; OK");
+    for cache in &caches {
+        in_step(cache).await;
+        assert!(cache.read_many(KEYS).await.unwrap().iter().all(|(_, source)| *source != Source::Cluster));
+    }
+
+    let since = caches[1].cursors();
+    client.says("SET a changed", "OK");
+    until_hit(&caches[1], "a", "changed").await;
+    let (_cache, mut events) = in_database(port, 3).connect_since(since).await.unwrap();
+    let names_it = |event| matches!(event, Event::Changed { keys, .. } if keys.contains(&"a".into()));
+    while !names_it(timeout(LIMIT, events.next()).await.unwrap().unwrap()) {}
+
+    for (port, database) in [(cluster.ports[0], 3), (port, 1_000_000)] {
+        let error = in_database(port, database).connect().await.unwrap_err();
+        assert!(matches!(&error, Error::Refused(why) if why.contains("standalone port")), "{error}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn caches_with_the_same_seeds_spread_over_them() {
+    let cluster = start("near-spread", &[]);
+    let seeds = options(cluster.ports.iter().map(|port| port + OFFSET));
+    let mut caches = Vec::new();
+    for _ in 0..20 {
+        caches.push(NearCache::connect(seeds.clone()).await.unwrap());
+    }
+    join_all(caches.iter().map(in_step)).await;
+    let is_followed = |port: &&u16| {
+        ask(**port, &["INFO", "commandstats"]).unwrap().contains("cmdstat_invalidations|subscribe")
+    };
+    assert!(cluster.ports.iter().filter(is_followed).count() > 1);
 }
 
 #[tokio::test]

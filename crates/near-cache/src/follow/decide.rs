@@ -19,6 +19,9 @@ const HURRY: Duration = Duration::from_millis(300);
 /// When all has been well for so long, it is seen whether fewer nodes would do.
 const TIDY: Duration = Duration::from_secs(10);
 
+/// While [`Follow::asks_seldom`], so many times as much time passes between questions. It stays below the life of an unused mirror.
+const SELDOM: u32 = 12;
+
 /// A shard that no node has had for so long has ended: its slots have gone to others.
 const ENDED: Duration = Duration::from_secs(10);
 
@@ -43,6 +46,20 @@ impl Follow {
     pub fn is_calm(&self) -> bool {
         let well = |followed: &Followed| followed.at.is_some() && followed.needy.is_none();
         !self.shards.is_empty() && self.shards.values().all(well)
+    }
+
+    /// It is calm, and no subscription is under way.
+    pub(crate) fn is_settled(&self) -> bool {
+        self.is_calm() && self.nodes.values().all(|known| known.pending.is_none())
+    }
+
+    /// The streams were suspended: each is to go on at its node, which is not to blame for the silence.
+    pub(crate) fn resume(&mut self, l1: &L1, now: Duration) -> Vec<Act> {
+        for followed in self.shards.values_mut() {
+            followed.since = now;
+        }
+        let nodes: BTreeSet<Node> = self.shards.values().filter_map(|followed| followed.at.clone()).collect();
+        nodes.iter().filter_map(|node| self.subscribe((node, &[]), l1, now)).collect()
     }
 
     /// Those that no node offers, whether it answers now or did before.
@@ -182,8 +199,9 @@ impl Follow {
     fn ask(&mut self, searching: bool, now: Duration) -> Vec<Act> {
         let mut acts = Vec::new();
         let search = self.search;
+        let stretch = if self.asks_seldom && self.is_calm() { SELDOM } else { 1 };
         let due = |told: Option<(Duration, Duration)>| match told {
-            Some((at, again)) => now >= again || (searching && now >= at + search),
+            Some((at, again)) => now >= at + (again - at) * stretch || (searching && now >= at + search),
             None => true,
         };
         for (node, known) in &mut self.nodes {

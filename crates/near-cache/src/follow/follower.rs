@@ -7,16 +7,19 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use slotcast_wire::frame::Frame;
-use slotcast_wire::invalidation::{Push, Reason, read_ranges};
+use slotcast_wire::invalidation::{Push, Reason};
 use slotcast_wire::position::Position;
 use slotcast_wire::slot::SLOTS;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::error::Error;
 use crate::events::{Event, Events};
 use crate::failure::Doing;
+use crate::follow::demand::Demand;
+use crate::follow::idle::Idleness;
+use crate::follow::replies::{is_behind, read_begun, read_offers};
 use crate::follow::rewind::has_gone_back;
 use crate::follow::{Act, Follow, Node, Offer};
 use crate::identity::Identity;
@@ -24,7 +27,7 @@ use crate::memory::l1::L1;
 use crate::memory::told::{Start, Subscribed};
 use crate::net::cluster::Cluster;
 use crate::net::connection::request;
-use crate::net::stream::{Stream, Told, What};
+use crate::net::stream::{Question, Stream, Told, What};
 use crate::options::Options;
 use crate::read::lease::Awaited;
 use crate::write::recovery::Recovery;
@@ -35,7 +38,10 @@ const MAX_UNTAKEN: usize = 256;
 pub const MAX_UNHEARD: usize = 16;
 /// So often it is seen what is to be done, and while all is well.
 const LOOKS: Duration = Duration::from_millis(20);
-const CALM_LOOKS: Duration = Duration::from_millis(100);
+const CALM_LOOKS: Duration = Duration::from_millis(250);
+/// The node sends so many pushes of changes at once. Beyond that it gathers changes, for this at most.
+const BURST: u32 = 100;
+const MAX_DELAY: Duration = Duration::from_millis(10);
 /// So many heartbeats in a row may be missing, and a moment, before a stream isn't trusted any more.
 const MISSING_HEARTBEATS: u32 = 3;
 const MOMENT: Duration = Duration::from_millis(250);
@@ -43,6 +49,8 @@ const MOMENT: Duration = Duration::from_millis(250);
 const ASK: Duration = Duration::from_millis(1500);
 /// Changed keys that are worth naming after an absence; beyond it the server names slots. Its own limit is a million.
 const NAMED_KEYS: usize = 100_000;
+/// How a node of an earlier release refuses the options of SUBSCRIBE that it does not know.
+const UNKNOWN_OPTION: &str = "syntax error";
 const ALL_SLOTS: (u16, u16) = (0, SLOTS as u16 - 1);
 
 /// What has happened to subscriptions since the cache was made.
@@ -85,6 +93,12 @@ pub struct Follower {
     pub starts: Arc<Starts>,
     /// Shards that a reply came from and nobody follows.
     pub unheard: mpsc::Receiver<u32>,
+    /// Who needs the streams.
+    pub demand: Arc<Demand>,
+    /// Says when nobody does.
+    pub idleness: Idleness,
+    /// Is told the cluster's evictions per second with each proof; none: a node does not count them.
+    pub evictions: watch::Sender<Option<u64>>,
 }
 
 /// What the others find out for the task.
@@ -106,18 +120,22 @@ struct State {
     inherited: BTreeSet<u32>,
     /// Shards whose leader is being asked where it stands.
     probed: BTreeSet<u32>,
+    /// When the nodes are next asked for a proof.
+    next_proof: Duration,
+    /// As of the last look.
+    is_calm: bool,
+    /// A slot without a known shard may be a new shard's.
+    knows_all_owners: bool,
+    /// No node pushes, and nothing is decided, until the streams are needed.
+    is_suspended: bool,
 }
 
 impl Follower {
-    /// Follows all shards for ever.
+    /// Follows all shards for ever, except while the cache is idle.
     pub async fn run(self) {
         let (tell, mut told) = mpsc::channel(MAX_UNTAKEN);
-        // Elsewhere before reads have to go to the cluster.
-        let patience = (self.options.max_staleness / 2).max(self.options.heartbeat * 2 + MOMENT);
-        let follow = Follow::new(patience, rand::random());
-        let (streams, asking) = (HashMap::new(), JoinSet::new());
-        let (inherited, probed) = (self.l1.cursors().iter().map(|at| at.shard).collect(), BTreeSet::new());
-        let mut state = State { follower: self, follow, streams, ids: 0, tell, asking, inherited, probed };
+        let demand = self.demand.clone();
+        let mut state = State::new(self, tell);
         let mut next = Instant::now();
         loop {
             tokio::select! {
@@ -128,14 +146,16 @@ impl Follower {
                     }
                 }
                 Some(Ok(found)) = state.asking.join_next() => state.found(found),
-                Some(shard) = state.follower.unheard.recv() => {
+                Some(shard) = state.follower.unheard.recv(), if !state.is_suspended => {
                     let now = state.now();
                     state.follow.heard_of(shard, now);
                 }
-                _ = sleep_until(next) => {}
+                () = demand.needed(), if state.is_suspended => state.resume(),
+                () = sleep_until(next), if !state.is_suspended => {}
             }
-            state.look();
-            next = Instant::now() + if state.follow.is_calm() { CALM_LOOKS } else { LOOKS };
+            if !state.is_suspended {
+                next = Instant::now() + state.look();
+            }
         }
     }
 
@@ -143,9 +163,19 @@ impl Follower {
         self.options.heartbeat * MISSING_HEARTBEATS + MOMENT
     }
 
-    fn subscription(&self, shards: &[u32]) -> Vec<Vec<u8>> {
+    /// A little less than the nodes' own interval, which each proof restarts. So they send no heartbeat that proves nothing new.
+    fn proof_interval(&self) -> Duration {
+        self.options.heartbeat - self.options.heartbeat / 10
+    }
+
+    fn subscription(&self, shards: &[u32], is_basic: bool) -> Vec<Vec<u8>> {
         let Options { prefixes, heartbeat, max_entries, .. } = &self.options;
         let mut words: Vec<Vec<u8>> = vec![b"INVALIDATIONS".into(), b"SUBSCRIBE".into()];
+        if !is_basic {
+            words.extend([b"DB".to_vec(), self.cluster.database.to_string().into()]);
+            words.extend([b"MAXDELAY".to_vec(), MAX_DELAY.as_micros().to_string().into()]);
+            words.extend([b"BURST".to_vec(), BURST.to_string().into()]);
+        }
         for prefix in prefixes {
             words.extend([b"PREFIX".to_vec(), prefix.to_vec()]);
         }
@@ -161,26 +191,95 @@ impl Follower {
 }
 
 impl State {
+    fn new(mut follower: Follower, tell: mpsc::Sender<Told>) -> State {
+        // Elsewhere before reads have to go to the cluster.
+        let patience = (follower.options.max_staleness / 2).max(follower.options.heartbeat * 2 + MOMENT);
+        let is_idle = follower.idleness.is_idle(follower.origin.elapsed());
+        State {
+            follow: Follow::of_database(follower.cluster.database, patience, rand::random()),
+            streams: HashMap::new(),
+            ids: 0,
+            tell,
+            asking: JoinSet::new(),
+            inherited: follower.l1.cursors().iter().map(|at| at.shard).collect(),
+            probed: BTreeSet::new(),
+            next_proof: Duration::ZERO,
+            is_calm: false,
+            knows_all_owners: false,
+            is_suspended: is_idle && !follower.idleness.needs_positions(),
+            follower,
+        }
+    }
+
     fn now(&self) -> Duration {
         self.follower.origin.elapsed()
     }
 
-    /// Sees what is to be done, and does it.
-    fn look(&mut self) {
+    /// Sees what is to be done, and does it. Gives the time until the next look.
+    fn look(&mut self) -> Duration {
         let now = self.now();
         let overdue: Vec<Node> = self.streams_that(|stream| stream.is_overdue(now));
         overdue.iter().for_each(|node| self.lose(node));
-        for act in self.follow.decide(&self.follower.l1, now) {
-            match act {
-                Act::Locate => self.locate(),
-                Act::Ask(node) => self.ask(node),
-                Act::Subscribe(node, shards) => self.subscribe(node, &shards),
-                Act::Leave(node) => drop(self.streams.remove(&node)),
+        // Listeners learn more of a new shard if it is followed before it gets slots.
+        self.follow.asks_seldom = self.knows_all_owners && !self.follower.events.is_heard();
+        let acts = self.follow.decide(&self.follower.l1, now);
+        self.act(acts);
+        if self.follower.idleness.is_idle(now) && self.is_healthy() {
+            self.suspend(now);
+        } else if now >= self.next_proof {
+            self.next_proof = now + self.follower.proof_interval();
+            for node in self.streams_that(Stream::is_idle) {
+                self.ask_for_proof(&node, now);
             }
         }
         let Starts { streams, shards, .. } = &*self.follower.starts;
-        streams.store(self.streams.len() as u64, Ordering::Relaxed);
+        streams.store(if self.is_suspended { 0 } else { self.streams.len() as u64 }, Ordering::Relaxed);
         *shards.lock() = self.follow.shards().collect();
+        self.is_calm = self.follow.is_calm();
+        self.next_proof.saturating_sub(now).min(if self.is_calm { CALM_LOOKS } else { LOOKS })
+    }
+
+    fn act(&mut self, acts: Vec<Act>) {
+        for act in acts {
+            match act {
+                Act::Locate => self.locate(),
+                Act::Ask(node) => self.ask(node),
+                Act::Subscribe(node, shards) => self.subscribe(node, shards),
+                Act::Leave(node) => drop(self.streams.remove(&node)),
+            }
+        }
+    }
+
+    fn is_healthy(&self) -> bool {
+        self.follow.is_settled() && self.asking.is_empty() && self.has_all_proofs()
+    }
+
+    fn has_all_proofs(&self) -> bool {
+        self.follow.shards().all(|shard| self.follower.l1.proof(shard).is_some())
+    }
+
+    /// Stops the pushes. A cache with entries keeps its connections, so that its next read waits for only one round trip.
+    fn suspend(&mut self, now: Duration) {
+        let Follower { l1, demand, evictions, .. } = &self.follower;
+        demand.fall_behind();
+        l1.suspend(now);
+        evictions.send_replace(Some(0));
+        self.is_suspended = true;
+        let stays_connected = l1.entries() > 0;
+        for node in self.streams_that(|_| true) {
+            if stays_connected {
+                self.send(&node, Question::Unsubscribe, &["INVALIDATIONS", "UNSUBSCRIBE"], now);
+            } else {
+                self.lose(&node);
+            }
+        }
+    }
+
+    fn resume(&mut self) {
+        let now = self.now();
+        self.is_suspended = false;
+        let acts = self.follow.resume(&self.follower.l1, now);
+        self.act(acts);
     }
 
     fn streams_that(&self, are: impl Fn(&Stream) -> bool) -> Vec<Node> {
@@ -253,9 +352,8 @@ impl State {
         }
     }
 
-    fn subscribe(&mut self, node: Node, shards: &[u32]) {
+    fn subscribe(&mut self, node: Node, shards: Vec<u32>) {
         let now = self.now();
-        let words = self.follower.subscription(shards);
         if !self.streams.contains_key(&node) {
             self.ids += 1;
             let (way, silence) = (self.follower.options.way(&node), self.follower.silence());
@@ -263,58 +361,111 @@ impl State {
             let opened = Stream::open((node.clone(), self.ids), way, silence, self.tell.clone(), now);
             self.streams.insert(node.clone(), opened);
         }
-        if !self.streams.get_mut(&node).is_some_and(|stream| stream.send(&words, now)) {
-            self.lose(&node);
+        let is_basic = self.streams.get(&node).is_some_and(|stream| stream.is_basic);
+        let words = self.follower.subscription(&shards, is_basic);
+        self.send(&node, Question::Subscribe(shards), &words, now);
+    }
+
+    fn send<T: AsRef<[u8]>>(&mut self, node: &Node, question: Question, words: &[T], now: Duration) {
+        if !self.streams.get_mut(node).is_some_and(|stream| stream.send(question, words, now)) {
+            self.lose(node);
         }
     }
 
     /// Whether there may be something to decide.
     fn take(&mut self, Told { node, stream, what }: Told) -> bool {
-        let now = self.now();
-        let event = if let What::Push(push) = &what { self.event_of(push) } else { None };
         // Of one that was given up.
-        let Some(known) = self.streams.get_mut(&node).filter(|known| known.id == stream) else {
-            return false;
-        };
+        let Some(known) = self.streams.get(&node).filter(|known| known.id == stream) else { return false };
         match what {
-            What::Push(push) => {
-                let Follower { l1, events, .. } = &self.follower;
-                // Under one lock: where the stream stands and what it has told are one thing for who looks at both.
-                let mut recovery = self.follower.recovery.lock();
-                let has_changed = self.follow.take(l1, &node, &push, known.answered(), now);
-                recovery.heard(&push);
-                drop(recovery);
-                self.follower.awaited.heard(&push);
-                if let Some(event) = event.filter(|_| has_changed) {
-                    events.tell(|| event);
-                }
-                if matches!(push, Push::Heartbeat(_)) {
-                    self.inherited.retain(|shard| l1.verified_at(*shard).is_none());
-                    self.acknowledge(&node, now);
-                }
-                return false;
-            }
-            What::Reply(frame) => {
-                known.answer();
-                if let Frame::Map(shards) = &frame {
-                    let begun: Option<Vec<_>> = shards.iter().map(read_begun).collect();
-                    match begun {
-                        Some(begun) => {
-                            self.begin(&node, &begun, now);
-                            let behind = shards.iter().zip(begun).filter(|((_, reply), _)| is_behind(reply));
-                            behind.filter_map(|(_, (_, begun))| begun).for_each(|begun| self.probe(begun));
-                        }
-                        None => self.lose(&node),
-                    }
-                } else if let Some(error) = frame.as_error() {
-                    self.refused(Doing::Subscribing, error.into_owned());
-                    self.lose(&node);
-                }
-            }
+            What::Push(push) => return self.take_push(&node, &push, known.answered()),
+            What::Reply(frame) => return self.take_reply(node, &frame),
             What::Unnamed(error) => self.refused(Doing::Identifying, error),
             What::Lost => self.lose(&node),
         }
         true
+    }
+
+    /// Whether the push has cost a shard its node.
+    fn take_push(&mut self, node: &Node, push: &Push, asked_at: Duration) -> bool {
+        let now = self.now();
+        let event = self.event_of(push);
+        let Follower { l1, events, demand, .. } = &self.follower;
+        // Under one lock: where the stream stands and what it has told are one thing for who looks at both.
+        let mut recovery = self.follower.recovery.lock();
+        let has_changed = self.follow.take(l1, node, push, asked_at, now);
+        recovery.heard(push);
+        drop(recovery);
+        self.follower.awaited.heard(push);
+        if let Some(event) = event.filter(|_| has_changed) {
+            events.tell(|| event);
+        }
+        match push {
+            Push::Heartbeat(_) => {
+                self.inherited.retain(|shard| l1.verified_at(*shard).is_none());
+                if demand.is_behind() {
+                    demand.note_proof(self.has_all_proofs());
+                }
+            }
+            Push::Slots { reason, .. } if has_changed && *reason != Reason::TooMany => {
+                self.knows_all_owners = l1.knows_all_owners();
+            }
+            _ => {}
+        }
+        self.is_calm && !has_changed && !self.follow.is_calm()
+    }
+
+    /// Whether there may be something to decide.
+    fn take_reply(&mut self, node: Node, frame: &Frame) -> bool {
+        let Some(stream) = self.streams.get_mut(&node) else { return false };
+        let Some(question) = stream.answer() else { return false };
+        match (question, frame.as_error()) {
+            (Question::Subscribe(_), None) => {
+                self.take_subscription(&node, frame);
+                return true;
+            }
+            (Question::Subscribe(shards), Some(error))
+                if !stream.is_basic && error.contains(UNKNOWN_OPTION) =>
+            {
+                stream.is_basic = true;
+                self.subscribe(node, shards);
+            }
+            (Question::Confirm, Some(_)) => stream.is_basic = true,
+            (Question::Confirm | Question::Ack, None) => {
+                if let Frame::Integer(evicted) = frame {
+                    stream.evictions.note(*evicted, stream.answered());
+                }
+                self.tell_evictions();
+            }
+            (Question::Unsubscribe, None) => {}
+            (question, Some(error)) => {
+                if question != Question::Unsubscribe {
+                    self.refused(Doing::Subscribing, error.into_owned());
+                }
+                self.lose(&node);
+                return true;
+            }
+        }
+        false
+    }
+
+    fn take_subscription(&mut self, node: &Node, reply: &Frame) {
+        let Frame::Map(shards) = reply else { return self.lose(node) };
+        let begun: Option<Vec<_>> = shards.iter().map(read_begun).collect();
+        let Some(begun) = begun else { return self.lose(node) };
+        self.begin(node, &begun, self.now());
+        self.knows_all_owners = self.follower.l1.knows_all_owners();
+        let behind = shards.iter().zip(begun).filter(|((_, reply), _)| is_behind(reply));
+        behind.filter_map(|(_, (_, begun))| begun).for_each(|begun| self.probe(begun));
+    }
+
+    /// A shard that two followed nodes serve counts twice, which only makes hit reports more frequent.
+    fn tell_evictions(&self) {
+        let add = |sum: u64, stream: &Stream| {
+            (!stream.is_basic).then(|| sum.saturating_add(stream.evictions.per_second()))
+        };
+        if !self.is_suspended {
+            self.follower.evictions.send_replace(self.streams.values().try_fold(0, add));
+        }
     }
 
     fn refused(&self, doing: Doing, error: String) {
@@ -391,58 +542,14 @@ impl State {
         says_more.then_some(Event::Dropped { slots, reason, to })
     }
 
-    /// Asks the next question.
-    fn acknowledge(&mut self, node: &Node, now: Duration) {
-        let Some(stream) = self.streams.get_mut(node).filter(|stream| stream.is_idle()) else { return };
+    fn ask_for_proof(&mut self, node: &Node, now: Duration) {
+        let is_basic = self.streams.get(node).is_some_and(|stream| stream.is_basic);
+        let (question, word) = if is_basic { (Question::Ack, "ACK") } else { (Question::Confirm, "CONFIRM") };
         let cursors = self.follow.followed_at(node).filter_map(|shard| self.follower.l1.cursor(shard));
-        let mut words = vec!["INVALIDATIONS".to_owned(), "ACK".to_owned()];
+        let mut words = vec!["INVALIDATIONS".to_owned(), word.to_owned()];
         words.extend(cursors.map(|cursor: Position| cursor.to_string()));
-        if words.len() > 2 && !stream.send(&words, now) {
-            self.lose(node);
+        if words.len() > 2 {
+            self.send(node, question, &words, now);
         }
     }
-}
-
-/// Of the reply to SUBSCRIBE: `shard => [status, lineage, index, epoch, [first last ...], address]`
-fn read_begun((shard, begun): &(Frame, Frame)) -> Option<(u32, Option<Subscribed>)> {
-    let (Frame::Integer(shard), Frame::Array(parts)) = (shard, begun) else { return None };
-    let shard = u32::try_from(*shard).ok()?;
-    let [status, Frame::Integer(lineage), Frame::Integer(index), Frame::Integer(epoch), slots, ..] =
-        parts.as_slice()
-    else {
-        return None;
-    };
-    let start = match status.as_bytes()? {
-        b"fresh" => Start::Fresh,
-        b"resumed" | b"behind" => Start::Resumed,
-        b"flush" => Start::Flush,
-        _ => return Some((shard, None)),
-    };
-    let (lineage, index) = (u64::try_from(*lineage).ok()?, u64::try_from(*index).ok()?);
-    let (epoch, slots) = (u64::try_from(*epoch).ok()?, read_ranges(slots)?);
-    let position = Position { shard, lineage, index };
-    // A history that has not begun has no positions.
-    let begun = (lineage != 0).then_some(Subscribed { start, position, epoch, slots });
-    Some((shard, begun))
-}
-
-/// Of one shard's part of that reply.
-fn is_behind(begun: &Frame) -> bool {
-    matches!(begun, Frame::Array(parts) if parts.first().and_then(Frame::as_bytes) == Some(b"behind"))
-}
-
-/// The reply to STATUS: `shard => {lineage, floor, ...}`
-fn read_offers(frame: &Frame) -> Option<Vec<(u32, Offer)>> {
-    let Frame::Map(shards) = frame else { return None };
-    let number = |fields: &[(Frame, Frame)], name: &[u8]| {
-        let (_, value) = fields.iter().find(|(field, _)| field.as_bytes() == Some(name))?;
-        let Frame::Integer(value) = value else { return None };
-        u64::try_from(*value).ok()
-    };
-    let offer = |(shard, fields): &(Frame, Frame)| {
-        let (Frame::Integer(shard), Frame::Map(fields)) = (shard, fields) else { return None };
-        let (lineage, floor) = (number(fields, b"lineage")?, number(fields, b"floor")?);
-        Some((u32::try_from(*shard).ok()?, Offer { lineage, floor }))
-    };
-    shards.iter().map(offer).collect()
 }

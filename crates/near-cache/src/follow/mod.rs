@@ -16,8 +16,11 @@
 
 mod cover;
 mod decide;
+pub(crate) mod demand;
 pub(crate) mod follower;
+pub(crate) mod idle;
 pub(crate) mod pause;
+mod replies;
 mod rewind;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -119,6 +122,10 @@ pub struct Follow {
     locating: bool,
     search: Duration,
     changed: Duration,
+    /// Only the shard with the lowest id is followed.
+    is_first_only: bool,
+    /// Nothing hints at a shard that is still unknown, so the nodes are asked less often.
+    pub(crate) asks_seldom: bool,
     random: SmallRng,
 }
 
@@ -133,8 +140,15 @@ impl Follow {
             locating: false,
             search: Duration::ZERO,
             changed: Duration::ZERO,
+            is_first_only: false,
+            asks_seldom: false,
             random: SmallRng::seed_from_u64(seed),
         }
+    }
+
+    /// For the keys of one database. A numbered one lives whole on the shard with the lowest id.
+    pub(crate) fn of_database(database: u32, patience: Duration, seed: u64) -> Self {
+        Self { is_first_only: database != 0, ..Self::new(patience, seed) }
     }
 
     /// Where nodes may be.
@@ -167,6 +181,12 @@ impl Follow {
 
     /// There is a shard of this number.
     pub fn heard_of(&mut self, shard: u32, now: Duration) {
+        if self.is_first_only {
+            self.shards.retain(|known, _| *known <= shard);
+            if !self.shards.is_empty() {
+                return;
+            }
+        }
         if self.shards.len() < MAX_SHARDS || self.shards.contains_key(&shard) {
             let anew = || Followed { since: now, ..Followed::default() };
             self.shards.entry(shard).or_insert_with(anew);
@@ -457,6 +477,29 @@ mod tests {
         assert_eq!(scene.subscriptions(), 2, "while all is well nothing moves: {:?}", scene.acts);
         let asked = scene.acts.iter().filter(|act| matches!(act, Ask(_))).count();
         assert!((5 * 5..=5 * 9).contains(&asked), "asked now and then: {asked}");
+    }
+
+    #[test]
+    fn while_all_is_known_the_nodes_are_seldom_asked_and_after_a_suspension_none_is_left() {
+        let mut scene = Scene::new();
+        scene.follow.asks_seldom = true;
+        scene.acts.clear();
+        scene.pass(ms(20_000), &[0, 1, 2, 3, 4]);
+        assert_eq!(scene.acts, []);
+        let before = scene.followed();
+        scene.now += ms(600_000);
+        for act in scene.follow.resume(&scene.l1, scene.now) {
+            scene.answer(&act);
+        }
+        scene.look();
+        assert_eq!((scene.followed(), scene.subscriptions()), (before, 0));
+    }
+
+    #[test]
+    fn for_a_numbered_database_only_the_first_shard_is_followed() {
+        let mut follow = Follow::of_database(1, PATIENCE, 1);
+        [3, 2, 4, 2].into_iter().for_each(|shard| follow.heard_of(shard, ms(0)));
+        assert!(follow.shards().eq([2]));
     }
 
     #[test]

@@ -1,11 +1,13 @@
 //! Sends hit reports as pipelines of `TOUCH`.
 //!
-//! A report is a hint: one round is under way at a time, and what cannot be sent now is dropped.
+//! A report is a hint: one round is under way at a time, and what cannot be sent now is dropped. While the cluster evicts nothing,
+//! this task has no timer: it runs with each proof of freshness, and seldom sends anything.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use slotcast_wire::slot::slot_of;
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::error::Error;
@@ -18,6 +20,8 @@ use crate::read::fetching::Fetching;
 const ROUND_CHANGES: u32 = 64;
 const MIN_PAUSE: Duration = Duration::from_millis(10);
 const MAX_PAUSE: Duration = Duration::from_millis(100);
+/// The cluster counts as full for so long after an eviction.
+const FULL_FOR: Duration = Duration::from_secs(5);
 /// A round is given up after this.
 const PATIENCE: Duration = Duration::from_secs(1);
 /// After `TOUCH` was refused, it is not sent for so long.
@@ -25,15 +29,29 @@ const REFUSED_PAUSE: Duration = Duration::from_secs(60);
 /// The user may not send the command, or it is renamed.
 const REFUSALS: [&str; 2] = ["NOPERM", "ERR unknown command"];
 
-/// Reports a cache's hits, for ever.
-pub async fn report_hits(fetching: Arc<Fetching>) {
+/// Reports a cache's hits, for ever. `evictions`: the cluster's per second; none: it does not count them, and may be full.
+pub async fn report_hits(fetching: Arc<Fetching>, mut evictions: watch::Receiver<Option<u64>>) {
     let (mut schedule, mut pause) = (Schedule::default(), MAX_PAUSE);
     let (mut last, mut refused_until) = (fetching.now(), Duration::ZERO);
+    let mut full_until = Duration::ZERO;
     loop {
-        sleep(pause).await;
+        if last < full_until {
+            sleep(pause).await;
+        } else if evictions.changed().await.is_err() {
+            return;
+        }
         let now = fetching.now();
+        let per_second = *evictions.borrow_and_update();
+        if per_second != Some(0) {
+            full_until = now + FULL_FOR;
+        }
         let elapsed = now.saturating_sub(std::mem::replace(&mut last, now));
-        let Round { tokens, values, changes } = schedule.round(&fetching.l1, elapsed);
+        let Round { tokens, values, changes } = if now < full_until {
+            schedule.evictions_per_second = per_second.unwrap_or(0);
+            schedule.round(&fetching.l1, elapsed)
+        } else {
+            schedule.quiet_round(&fetching.l1, elapsed)
+        };
         if now < refused_until {
             // Every user of a cache may GET, and a token is short.
             send(&fetching, b"GET", &tokens).await;

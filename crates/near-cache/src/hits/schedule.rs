@@ -2,7 +2,8 @@
 //!
 //! A key is reported after its first hit, and then rests. After each rest it is reported again for one of its further hits, until
 //! none is left. Time is counted in *ticks*: changes that the cache has heard of, or milliseconds where those are few. A full cluster
-//! replaces all its keys in twice as many changes as it has keys, so reports keep up with eviction at any speed.
+//! replaces all its keys in twice as many changes as it has keys, so reports keep up with eviction at any speed. An eviction counts
+//! as two changes for a cache that does not hear them all. While nothing is evicted, reports are few and small.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -24,11 +25,22 @@ const MIN_VALUE_REST: usize = 1024;
 /// Keys that may wait for their first report, beyond one for each entry. A further key is taken at a later hit.
 const SPARE_PLACES: usize = 1024;
 
+/// While nothing is evicted, a report is due after so long or so many heard changes, which may be filling the cluster.
+const QUIET_INTERVAL: Duration = Duration::from_secs(4);
+const QUIET_CHANGES: u64 = 512;
+/// Keys of a lane in such a report.
+const QUIET_BATCH: usize = 16;
+
 /// The keys in use. A scope is lost with its token, so tokens do not wait behind values.
 #[derive(Default)]
 pub struct Schedule {
     tokens: Lane,
     values: Lane,
+    /// The cluster's, as last measured.
+    pub evictions_per_second: u64,
+    /// Since the last quiet report.
+    quiet_for: Duration,
+    quiet_changes: u64,
 }
 
 /// What is to be reported now.
@@ -40,8 +52,30 @@ pub struct Round {
 }
 
 impl Schedule {
-    /// The next round, so long after the last.
+    /// The next round in a cluster that may be full, so long after the last.
     pub fn round(&mut self, l1: &L1, elapsed: Duration) -> Round {
+        let evicted = (self.evictions_per_second as f64 * elapsed.as_secs_f64()).ceil() as u64;
+        let changes = self.advance(l1, elapsed, evicted.min(u32::MAX.into()) * 2);
+        let values = self.values.take(l1, l1.entries().clamp(MIN_REST, MIN_VALUE_REST), MAX_BATCH, 0);
+        Round { tokens: self.tokens.take(l1, MIN_REST, MAX_BATCH, 0), values, changes }
+    }
+
+    /// The same in a cluster that evicts nothing. Most such rounds are empty.
+    pub fn quiet_round(&mut self, l1: &L1, elapsed: Duration) -> Round {
+        let changes = self.advance(l1, elapsed, 0);
+        self.quiet_for += elapsed;
+        self.quiet_changes += changes;
+        if self.quiet_for < QUIET_INTERVAL && self.quiet_changes < QUIET_CHANGES {
+            return Round { tokens: Vec::new(), values: Vec::new(), changes };
+        }
+        self.quiet_for = Duration::ZERO;
+        self.quiet_changes = 0;
+        let values = self.values.take(l1, MIN_REST, QUIET_BATCH, QUIET_BATCH / 2);
+        Round { tokens: self.tokens.take(l1, MIN_REST, QUIET_BATCH, QUIET_BATCH / 2), values, changes }
+    }
+
+    /// Takes in the first hits and lets time pass. Gives the number of changes, which is at least `known_changes`.
+    fn advance(&mut self, l1: &L1, elapsed: Duration, known_changes: u64) -> u64 {
         let mut changes = 0;
         for stripe in l1.stripes() {
             let (first_hits, heard) = stripe.lock().take_activity();
@@ -51,11 +85,11 @@ impl Schedule {
                 lane.add(l1, hit);
             }
         }
+        let changes = changes.max(known_changes);
         for lane in [&mut self.tokens, &mut self.values] {
             lane.advance(changes.max(elapsed.as_millis() as u64 / TICK_MS), changes > 0);
         }
-        let values = self.values.take(l1, l1.entries().clamp(MIN_REST, MIN_VALUE_REST));
-        Round { tokens: self.tokens.take(l1, MIN_REST), values, changes }
+        changes
     }
 }
 
@@ -87,31 +121,34 @@ impl Lane {
         self.budget = (self.budget as u64 + ticks * KEYS_PER_TICK).min(MAX_BATCH as u64) as usize;
     }
 
-    fn take(&mut self, l1: &L1, min_rest: usize) -> Vec<FirstHit> {
+    /// Gives up to `most` keys. `reserved` of these places are kept for first reports, which rested keys could crowd out.
+    fn take(&mut self, l1: &L1, min_rest: usize, most: usize, reserved: usize) -> Vec<FirstHit> {
+        let room = self.budget.min(most);
         // Less than the two ticks a key in which the cluster would replace them all.
         let rest = min_rest.max(self.resting.len().min(l1.entries()) * 3 / 2);
-        let mut due = self.take_rested(l1, rest as u64);
+        let mut due =
+            self.take_rested(l1, rest as u64, room.saturating_sub(reserved.min(self.waiting.len())));
         // The hit of an entry that has gone since counts too, unless it would hold up others.
-        let is_behind = due.len() + self.waiting.len() > self.budget;
+        let is_behind = due.len() + self.waiting.len() > room;
         let waiting = std::iter::from_fn(|| self.waiting.pop_front()).take(MAX_LOOKS);
         let wanted = waiting.filter(|hit| !is_behind || update_hits(l1, hit, |hits| hits) > 0);
-        due.extend(wanted.take(self.budget - due.len()));
+        due.extend(wanted.take(room - due.len()));
         self.resting.extend(due.iter().map(|hit| (hit.clone(), self.now)));
         self.budget -= due.len();
         due
     }
 
-    fn take_rested(&mut self, l1: &L1, rest: u64) -> Vec<FirstHit> {
+    fn take_rested(&mut self, l1: &L1, rest: u64, most: usize) -> Vec<FirstHit> {
         let rested = std::iter::from_fn(|| {
             self.resting.front().filter(|(_, since)| self.now >= since + rest)?;
             self.resting.pop_front()
         });
         let with_hits = rested.take(MAX_LOOKS).filter(|(hit, since)| {
             // A cluster without changes evicts nothing, so one report stands for all hits.
-            let most = if self.changed_at > *since { MAX_HITS - 1 } else { 1 };
-            update_hits(l1, hit, |hits| hits.saturating_sub(1).min(most)) > 0
+            let kept = if self.changed_at > *since { MAX_HITS - 1 } else { 1 };
+            update_hits(l1, hit, |hits| hits.saturating_sub(1).min(kept)) > 0
         });
-        with_hits.take(self.budget).map(|(hit, _)| hit).collect()
+        with_hits.take(most).map(|(hit, _)| hit).collect()
     }
 }
 
@@ -184,6 +221,29 @@ mod tests {
         assert!(rounds.iter().all(|round| round.values.len() <= 100));
         let keys: HashSet<_> = rounds.iter().flat_map(|round| &round.values).map(|hit| &hit.key).collect();
         assert_eq!(keys.len(), 3000);
+    }
+
+    #[test]
+    fn without_evictions_reports_are_few_and_small_and_every_key_gets_its_turn() {
+        let (l1, mut schedule) = cache(100);
+        (0..40).for_each(|n| read(&l1, &n.to_string(), Some("v"), 0));
+        let mut reports = Vec::new();
+        for _ in 0..80 {
+            (0..40).for_each(|n| drop(l1.hit(n.to_string().as_bytes(), NOW)));
+            reports.push(schedule.quiet_round(&l1, SECOND / 4).values);
+        }
+        reports.retain(|report| !report.is_empty());
+        assert_eq!(Vec::from_iter(reports.iter().map(Vec::len)), [QUIET_BATCH; 5]);
+        assert_eq!(reports.iter().flatten().map(|hit| &hit.key).collect::<HashSet<_>>().len(), 40);
+    }
+
+    #[test]
+    fn evictions_set_the_pace_of_a_cache_that_hears_no_changes() {
+        let (l1, mut schedule) = cache(1000);
+        (0..1000).for_each(|n| read(&l1, &n.to_string(), Some("v"), 1));
+        assert_eq!(schedule.round(&l1, SECOND / 100).values.len(), 10);
+        schedule.evictions_per_second = 10_000;
+        assert_eq!(schedule.round(&l1, SECOND / 100).values.len(), 400);
     }
 
     #[test]

@@ -4,8 +4,8 @@
 //! too. So it doesn't matter which of a reply and an invalidation arrives first, how often, or through which node:
 //!
 //! 1. **Serve** an entry only if its shard still owns the slot, its lineage is the shard's, its index isn't below the
-//!    slot's floor, its time hasn't come, and the stream was vouched for no longer than `max_staleness` ago. In the last
-//!    case the entry is kept and the read bypasses it.
+//!    slot's floor, its time hasn't come, and the stream was vouched for no longer than `max_staleness` ago, and since
+//!    the cache last suspended it. In the last case the entry is kept and the read bypasses it.
 //! 2. **Fill** only with what is as new as the newest change known of the key, never over a newer entry, nor after one
 //!    that was here and is gone (its time had come, or there was no room). So a value that was read before a change and
 //!    arrives behind its invalidation is not taken, even from a follower that lags.
@@ -134,6 +134,8 @@ pub struct L1 {
     stripes: Box<[Mutex<Stripe>]>,
     pub(crate) shards: Box<[Shard]>,
     limits: Limits,
+    /// When the cache last suspended the stream, as in [`Shard::verified_at`].
+    pub(super) suspended_at: AtomicU64,
     entries: AtomicUsize,
     bytes: AtomicUsize,
     /// The stripe that is to give up an entry next.
@@ -153,6 +155,7 @@ impl L1 {
             stripes,
             shards,
             limits,
+            suspended_at: AtomicU64::new(0),
             entries: AtomicUsize::new(0),
             bytes: AtomicUsize::new(0),
             victim: AtomicUsize::new(0),
@@ -196,8 +199,7 @@ impl L1 {
         let mut stripe = stripe.lock();
         let slot = stripe.slots[place];
         let entry = stripe.find(key)?;
-        if self.is_dead(&slot, entry, now) || !self.is_vouched_at(self.verified_at(entry.position.shard), now)
-        {
+        if self.is_dead(&slot, entry, now) || !self.is_vouched_at(self.proof(entry.position.shard), now) {
             return None;
         }
         let is_first = entry.note_use();
@@ -240,7 +242,7 @@ impl L1 {
 
     /// Whether a quorum has done so lately.
     pub fn is_vouched_for(&self, found: &Found, now: Duration) -> bool {
-        self.is_vouched_at(found.verified_at, now)
+        self.is_vouched_at(found.verified_at.filter(|_| !self.is_suspended(found)), now)
     }
 
     fn is_vouched_at(&self, verified_at: Option<Duration>, now: Duration) -> bool {
@@ -258,7 +260,7 @@ impl L1 {
 
     /// Until when every change of this key is known; none: the stream says nothing of it.
     pub(crate) fn heard_until(&self, key: &[u8]) -> Option<Duration> {
-        self.verified_at(self.position_of(key).filter(|_| self.covers(key))?.shard)
+        self.proof(self.position_of(key).filter(|_| self.covers(key))?.shard)
     }
 
     /// When a quorum last vouched for a shard's stream; none: never.

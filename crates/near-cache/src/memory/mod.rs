@@ -7,4 +7,5 @@ pub mod l1;
 mod pin;
 mod recent;
 mod stripe;
+mod suspension;
 pub mod told;

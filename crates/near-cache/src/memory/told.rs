@@ -70,6 +70,11 @@ impl L1 {
         ranges(others)
     }
 
+    /// Whether every slot's shard is known.
+    pub(crate) fn knows_all_owners(&self) -> bool {
+        self.stripes().all(|stripe| stripe.lock().slots.iter().all(|slot| slot.owner.is_some()))
+    }
+
     /// These slots, and those that are known to be the shard's.
     pub(crate) fn with_those_of(&self, shard: u32, slots: &[(u16, u16)]) -> Vec<(u16, u16)> {
         let mut listed = [false; SLOTS];

@@ -54,6 +54,8 @@ pub enum Kind {
 pub struct Cluster {
     /// Fails the requests for shards that are down.
     pub gate: Gate,
+    /// The database of all requests.
+    pub database: u32,
     options: Options,
     /// The node of each slot, as the cluster names it; an empty name: not known.
     slots: Mutex<Vec<Arc<str>>>,
@@ -91,10 +93,10 @@ enum Next {
 
 impl Cluster {
     /// Nothing is connected yet.
-    pub fn new(options: Options) -> Self {
+    pub fn new(options: Options, database: u32) -> Self {
         let slots = Mutex::new(vec![Arc::from(""); SLOTS]);
         let (nodes, refreshed, standalone) = Default::default();
-        Self { gate: Gate::new(options.timeout), options, slots, nodes, refreshed, standalone }
+        Self { gate: Gate::new(options.timeout), database, options, slots, nodes, refreshed, standalone }
     }
 
     /// Brings a request to the node that serves `slot`. The time is when the attempt that was answered began.
@@ -230,7 +232,9 @@ impl Cluster {
     /// and with it all that follow on the connection, also those for other shards.
     pub async fn answers(&self, slot: u16, read: Vec<u8>) -> bool {
         let node = self.node_of(slot);
-        let Ok(connection) = Connection::open(&self.options.way(&node)).await else { return false };
+        let Ok(connection) = Connection::open(&self.options.way(&node), self.database).await else {
+            return false;
+        };
         let answer = connection.ask(read).await.map_err(|lost| (lost, String::new()));
         matches!(judge(answer, Kind::Read, &node), Next::Done(_) | Next::Fail(_))
     }
@@ -252,7 +256,7 @@ impl Cluster {
             return Ok(open.clone());
         }
         node.has_reconnected.fetch_or(connection.is_some(), Ordering::Relaxed);
-        let opened = Connection::open(&self.options.way(address)).await?;
+        let opened = Connection::open(&self.options.way(address), self.database).await?;
         *connection = Some(opened.clone());
         Ok(opened)
     }

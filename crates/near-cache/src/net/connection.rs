@@ -17,7 +17,7 @@ use slotcast_wire::frame::Frame;
 use slotcast_wire::invalidation::read_stamp;
 use slotcast_wire::position::Position;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::net::socket::{Socket, Way};
 
@@ -28,6 +28,9 @@ const MAX_GATHERED: usize = 64 << 10;
 /// A node that has said and taken nothing for so long, though it was asked, is taken for dead. Longer than a cluster holds a
 /// request through a failover.
 const SILENCE: Duration = Duration::from_secs(4);
+
+/// How the text begins with which a connection fails because its node refuses SELECT.
+pub const NO_DATABASE: &str = "a numbered database needs a standalone port or a single node that has it";
 
 /// A reply, and as of when it is true.
 #[derive(Debug)]
@@ -63,9 +66,12 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// Connects, says hello, and that replies are to be stamped. The text says why not.
-    pub async fn open(way: &Way) -> Result<Connection, String> {
-        let socket = Socket::open(way, &[request(&["CLIENT", "STAMP", "ON"])]).await?;
+    /// Connects, says hello, selects the database, and has replies stamped. The text says why not.
+    pub async fn open(way: &Way, database: u32) -> Result<Connection, String> {
+        let mut socket = Socket::open(way, &[request(&["CLIENT", "STAMP", "ON"])]).await?;
+        if database != 0 {
+            select(&mut socket, &way.address, database).await?;
+        }
         let (asked, queue) = mpsc::channel(MAX_IN_FLIGHT);
         tokio::spawn(Link { socket, queue, output: BytesMut::new(), waiting: VecDeque::new() }.run());
         Ok(Connection { asked, permits: Arc::new(Semaphore::new(MAX_IN_FLIGHT)) })
@@ -102,6 +108,18 @@ impl Connection {
         let (reply, answer) = oneshot::channel();
         self.asked.send(Asked { request, reply, permit }).await.map_err(|_| Lost::Unsent)?;
         Ok(answer)
+    }
+}
+
+async fn select(socket: &mut Socket, address: &str, database: u32) -> Result<(), String> {
+    let exchange = async {
+        socket.write(&request(&["SELECT", &database.to_string()])).await?;
+        socket.frame().await
+    };
+    let reply = timeout(SILENCE, exchange).await.map_err(|_| format!("{address}: no reply to SELECT"))?;
+    match reply.map_err(|error| format!("{address}: {error}"))?.as_error() {
+        Some(error) => Err(format!("{NO_DATABASE}: {address} answers SELECT {database} with {error}")),
+        None => Ok(()),
     }
 }
 
@@ -217,7 +235,6 @@ impl Link {
 mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpListener;
-    use tokio::time::timeout;
 
     use super::*;
     use crate::options::Options;
@@ -232,7 +249,7 @@ mod tests {
             node.write_all(b"+OK\r\n+OK\r\n").await.unwrap();
             node
         };
-        let (connection, mut node) = tokio::join!(Connection::open(&way), greet);
+        let (connection, mut node) = tokio::join!(Connection::open(&way, 0), greet);
         let connection = connection.unwrap();
         // More than the socket takes while the node reads nothing.
         let _large = connection.send(vec![b'.'; 32 << 20]).await.unwrap();

@@ -4,7 +4,7 @@
 //! bounded; while it is full nothing is read, and the node then tells less exactly.
 //!
 //! A heartbeat says how long ago a quorum stood behind the stream, by the server's clock, as of when it was *written*; it
-//! may have been on its way for long. So the cache asks now and then (INVALIDATIONS ACK) and counts a heartbeat's age
+//! may have been on its way for long. So the cache asks now and then (INVALIDATIONS CONFIRM, or ACK) and counts a heartbeat's age
 //! from when it asked the last question that was answered before it: then no delay makes old news look new.
 
 use std::collections::VecDeque;
@@ -14,9 +14,10 @@ use slotcast_wire::frame::Frame;
 use slotcast_wire::invalidation::{Push, read_push};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep_until, timeout_at};
 
 use crate::follow::Node;
+use crate::hits::evictions::EvictionRate;
 use crate::net::connection::request;
 use crate::net::socket::{Socket, Way};
 
@@ -24,6 +25,19 @@ use crate::net::socket::{Socket, Way};
 const ANSWER: Duration = Duration::from_secs(2);
 /// Requests that may wait to be sent; a node that takes none is given up.
 const MAX_UNSENT: usize = 16;
+
+/// What a request on a stream's connection asks for.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Question {
+    /// The changes of these shards.
+    Subscribe(Vec<u32>),
+    /// A proof at once, and the count of evictions.
+    Confirm,
+    /// Only a reply, from which the next heartbeat counts.
+    Ack,
+    /// No more pushes.
+    Unsubscribe,
+}
 
 /// What a stream tells whoever follows it.
 #[derive(Debug)]
@@ -54,12 +68,22 @@ pub enum What {
 pub struct Stream {
     /// Tells it from others to the same node.
     pub id: u64,
-    unsent: mpsc::Sender<Vec<u8>>,
+    /// The node knows only the options and requests of earlier releases, or the user may send only those.
+    pub is_basic: bool,
+    /// The node's evictions.
+    pub evictions: EvictionRate,
+    unsent: mpsc::Sender<Request>,
     task: JoinHandle<()>,
-    /// When each request was made that isn't answered yet.
-    asked: VecDeque<Duration>,
+    /// Each request that isn't answered yet, and when it was made.
+    asked: VecDeque<(Question, Duration)>,
     /// When the last one was that is.
     answered: Duration,
+}
+
+struct Request {
+    bytes: Vec<u8>,
+    /// From now on the node is to send heartbeats, so that silence means its end.
+    expects_pushes: bool,
 }
 
 impl Drop for Stream {
@@ -79,22 +103,26 @@ impl Stream {
     ) -> Stream {
         let (unsent, requests) = mpsc::channel(MAX_UNSENT);
         let task = tokio::spawn(async move {
-            let link = Link { node, stream: id, told, requests };
+            let link = Link { node, stream: id, told, requests, expects_pushes: true };
             // What became of it is told; if nobody listens any more, all is over.
             let _ = link.run(&way, &identify, silence).await;
         });
-        Stream { id, unsent, task, asked: VecDeque::new(), answered: now }
+        let evictions = EvictionRate::default();
+        Stream { id, is_basic: false, evictions, unsent, task, asked: VecDeque::new(), answered: now }
     }
 
     /// Sends a request. False: the node takes none.
-    pub fn send<T: AsRef<[u8]>>(&mut self, words: &[T], now: Duration) -> bool {
-        self.asked.push_back(now);
-        self.unsent.try_send(request(words)).is_ok()
+    pub fn send<T: AsRef<[u8]>>(&mut self, question: Question, words: &[T], now: Duration) -> bool {
+        let expects_pushes = question != Question::Unsubscribe;
+        self.asked.push_back((question, now));
+        self.unsent.try_send(Request { bytes: request(words), expects_pushes }).is_ok()
     }
 
-    /// A reply has come.
-    pub fn answer(&mut self) {
-        self.answered = self.asked.pop_front().unwrap_or(self.answered);
+    /// A reply has come. Gives what it answers.
+    pub fn answer(&mut self) -> Option<Question> {
+        let (question, asked_at) = self.asked.pop_front()?;
+        self.answered = asked_at;
+        Some(question)
     }
 
     /// All that was asked is answered.
@@ -109,7 +137,7 @@ impl Stream {
 
     /// The node hasn't answered for too long.
     pub fn is_overdue(&self, now: Duration) -> bool {
-        self.asked.front().is_some_and(|asked| now.saturating_sub(*asked) > ANSWER)
+        self.asked.front().is_some_and(|(_, asked)| now.saturating_sub(*asked) > ANSWER)
     }
 }
 
@@ -118,7 +146,8 @@ struct Link {
     node: Node,
     stream: u64,
     told: mpsc::Sender<Told>,
-    requests: mpsc::Receiver<Vec<u8>>,
+    requests: mpsc::Receiver<Request>,
+    expects_pushes: bool,
 }
 
 impl Link {
@@ -157,17 +186,21 @@ impl Link {
 
     /// What arrives next. Meanwhile sends what there is to be sent.
     async fn next(&mut self, socket: &mut Socket, silence: Duration) -> std::io::Result<Frame> {
-        let next = async {
-            loop {
-                tokio::select! {
-                    frame = socket.frame() => return frame,
-                    request = self.requests.recv() => {
-                        let request = request.ok_or(std::io::ErrorKind::BrokenPipe)?;
-                        socket.write(&request).await?;
+        let mut deadline = Instant::now() + silence;
+        loop {
+            tokio::select! {
+                // After a pause of this process, what has arrived counts before the deadline does.
+                biased;
+                request = self.requests.recv() => {
+                    let request = request.ok_or(std::io::ErrorKind::BrokenPipe)?;
+                    if !std::mem::replace(&mut self.expects_pushes, request.expects_pushes) {
+                        deadline = Instant::now() + silence;
                     }
+                    timeout_at(deadline, socket.write(&request.bytes)).await??;
                 }
+                frame = socket.frame() => return frame,
+                () = sleep_until(deadline), if self.expects_pushes => return Err(std::io::ErrorKind::TimedOut.into()),
             }
-        };
-        timeout(silence, next).await?
+        }
     }
 }

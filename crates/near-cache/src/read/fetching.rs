@@ -18,6 +18,7 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::error::Error;
+use crate::follow::demand::Demand;
 use crate::memory::coarse::CoarseClock;
 use crate::memory::content::Content;
 use crate::memory::l1::{Found, L1, Value};
@@ -29,6 +30,9 @@ use crate::policy::{Age, Policy};
 use crate::read::flights::{Flights, Join, Place};
 use crate::read::lease::Awaited;
 use crate::write::recovery::Recovery;
+
+/// A read waits for a suspended stream for `soft_timeout`, and for this at most.
+const MAX_CATCH_UP: Duration = Duration::from_secs(1);
 
 /// What the cluster has answered.
 #[derive(Clone, Debug)]
@@ -73,6 +77,8 @@ pub struct Fetching {
     pub unheard: mpsc::Sender<u32>,
     /// Reads.
     pub counts: Counts,
+    /// Who needs the stream.
+    pub(crate) demand: Arc<Demand>,
 }
 
 /// Reads since the cache was made.
@@ -136,7 +142,10 @@ impl Fetching {
 
     /// What an entry is good for. One that was loaded in an outage is as fresh as the start of its load, though no quorum confirms it.
     pub(crate) fn age(&self, key: &[u8], found: &Found, policy: &Policy, now: Duration) -> Age {
-        let age = policy.age(found, self.max_staleness, now);
+        let age = match policy.age(found, self.max_staleness, now) {
+            age if self.l1.is_suspended(found) => unconfirmed(age, policy),
+            age => age,
+        };
         if age != Age::Gone {
             return age;
         }
@@ -147,12 +156,22 @@ impl Fetching {
         }
     }
 
+    /// Resumes a suspended stream and, if the key has an entry, waits briefly until that may be served again.
+    pub(crate) async fn catch_up(&self, key: &[u8], policy: &Policy) {
+        self.demand.note_access();
+        let is_suspended = || self.l1.find(key, self.now()).is_some_and(|found| self.l1.is_suspended(&found));
+        self.demand.await_proof(policy.soft_timeout.min(MAX_CATCH_UP), is_suspended).await;
+    }
+
     /// One key.
     pub async fn read(self: &Arc<Self>, key: &[u8]) -> Result<Read, Error> {
         self.read_with(key, &self.policy).await
     }
 
     pub(crate) async fn read_with(self: &Arc<Self>, key: &[u8], policy: &Policy) -> Result<Read, Error> {
+        if self.demand.is_behind() {
+            self.catch_up(key, policy).await;
+        }
         match self.look(key, policy) {
             Coming::Here(read) => Ok(read),
             Coming::Away(place, missed, None) => {
@@ -179,6 +198,11 @@ impl Fetching {
         keys: &[K],
         policy: &Policy,
     ) -> Result<Vec<Read>, Error> {
+        if self.demand.is_behind() {
+            for key in keys {
+                self.catch_up(key.as_ref(), policy).await;
+            }
+        }
         let (mut reads, mut leads, mut requests) = (Vec::with_capacity(keys.len()), Vec::new(), Vec::new());
         for (at, key) in keys.iter().enumerate() {
             reads.push(match self.look(key.as_ref(), policy) {
@@ -291,6 +315,7 @@ impl Fetching {
             Some(found) => (Missed::Unverified, Some(found)),
             None => (Missed::Absent, None),
         };
+        self.demand.note_access();
         let may_be_served = |found: &Found| self.age(key, found, policy, now).is_stale();
         let fallback = found.filter(may_be_served);
         if let Some(found) = &fallback
@@ -330,11 +355,7 @@ impl Fetching {
 
     /// A deferred write that may be overtaken is never fresh. Its date cannot say so in a cache younger than the bound.
     fn age_of_own(&self, own: &Found, policy: &Policy) -> Age {
-        match policy.age(own, self.max_staleness, self.now()) {
-            Age::Fresh | Age::Due if policy.stale_for.is_zero() => Age::Gone,
-            Age::Fresh | Age::Due => Age::Unheard,
-            age => age,
-        }
+        unconfirmed(policy.age(own, self.max_staleness, self.now()), policy)
     }
 
     fn without_cluster(&self, found: Found) -> Read {
@@ -345,6 +366,13 @@ impl Fetching {
     /// Whether a stream that was vouched for within the bound tells of this key's changes.
     pub(crate) fn is_heard(&self, key: &[u8], now: Duration) -> bool {
         self.l1.heard_until(key).is_some_and(|at| now.saturating_sub(at) <= self.max_staleness)
+    }
+
+    /// Whether a confirmed stream shows no change of the key after this position.
+    pub(crate) fn is_unchanged_since(&self, key: &[u8], at: Position) -> bool {
+        self.is_heard(key, self.now())
+            && self.l1.is_told_since(key, at)
+            && self.l1.changed_key(key) <= at.index
     }
 
     /// The shard that has a key, as far as is known.
@@ -518,6 +546,15 @@ impl Fetching {
         let taken_at = asked.saturating_duration_since(self.origin);
         let left = u64::try_from(pttl).ok().map(Duration::from_millis);
         Some(Value { content, stamp, expires_at: left.map(|left| taken_at + left), taken_at })
+    }
+}
+
+/// What a value is good for if its proof does not count, however young that is.
+fn unconfirmed(age: Age, policy: &Policy) -> Age {
+    match age {
+        Age::Fresh | Age::Due if policy.stale_for.is_zero() => Age::Gone,
+        Age::Fresh | Age::Due => Age::Unheard,
+        age => age,
     }
 }
 

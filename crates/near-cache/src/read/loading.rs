@@ -237,7 +237,10 @@ impl Loading {
         readable: Readable,
         work: impl FnOnce(Load) -> Work,
     ) -> Loaded {
-        let Fetching { counts, breaker, l1, .. } = &*self.fetching;
+        let Fetching { counts, breaker, l1, demand, .. } = &*self.fetching;
+        if demand.is_behind() {
+            Box::pin(self.fetching.catch_up(key, policy)).await;
+        }
         let mut now = self.fetching.now();
         let mut here = self.look(key, policy, readable, now);
         // The stream may report a load's own write before the reply does.
@@ -252,6 +255,7 @@ impl Loading {
             count(&counts.hits);
             return here.loaded(From::Here);
         }
+        demand.note_access();
         let (shard, pin) = (self.fetching.shard_of(key), l1.pin(key));
         let asks = breaker.admits(shard, now);
         if here.age == Age::Tried || (here.age == Age::Unheard && !asks) {
@@ -346,6 +350,11 @@ impl Loading {
 impl Task {
     async fn run(mut self, lead: Lead<Loaded>, work: Work) {
         let key = lead.key().clone();
+        self.decide_patience(&key);
+        if let Some(found) = self.without_source(&key).await {
+            return lead.land(found);
+        }
+        let _following = self.loading.fetching.demand.hold();
         let (lease, found) = self.turn(&key).await;
         if let Some(found) = found {
             lead.land(found);
@@ -401,15 +410,13 @@ impl Task {
         }
     }
 
-    /// Waits until it is this process's turn to load the key, if the policy wants turns. Also gives what there is already.
+    /// Waits until it is this process's turn to load the key, if the policy wants turns. Also gives what another has loaded meanwhile.
     async fn turn(&mut self, key: &Bytes) -> (Option<Lease>, Option<Loaded>) {
         let fetching = self.loading.fetching.clone();
-        self.decide_patience(key);
-        let found = self.without_source(key).await;
         // What is due has been seen here; each process has it renewed when it comes to that.
         let takes_turns = !self.policy.lease.is_zero() && self.asks && self.here.age != Age::Due;
-        if found.is_some() || !takes_turns {
-            return (None, found);
+        if !takes_turns {
+            return (None, None);
         }
         let mut lease = Lease::on(key, self.policy.lease, &fetching.awaited);
         self.here.vouched_for = false;

@@ -1,14 +1,15 @@
-//! What a near cache can be given beyond its [`Options`]: a name, newest wins, hooks, and a store for positions.
+//! What a near cache can be given beyond its [`Options`]: a database, a name, newest wins, hooks, and a store for positions.
 
 use std::fmt;
 use std::panic::AssertUnwindSafe;
 
 use futures::FutureExt;
+use slotcast_wire::position::Position;
 use tokio::time::Instant;
 
 use crate::cache::{NearCache, Setup};
 use crate::error::Error;
-use crate::events::Events;
+use crate::events::Listener;
 use crate::memory::content::Reason;
 use crate::options::Options;
 use crate::start::changes::Changes;
@@ -61,6 +62,13 @@ impl Builder {
         self
     }
 
+    /// The database that the cache reads, writes and hears of. The default is 0. Any other needs seeds that are standalone
+    /// ports or a single node: at a cluster's port, connecting fails with [`Error::Refused`].
+    pub fn database(mut self, database: u32) -> Self {
+        self.setup.database = database;
+        self
+    }
+
     /// If a deferred `put` or `remove` has crossed another, the one that was made last by the cluster's clock is kept. Without
     /// this the key is removed. All writers of a key need it, and the right to run scripts.
     pub fn newest_wins(mut self) -> Self {
@@ -110,13 +118,29 @@ impl Builder {
     /// Like [`NearCache::connect`]. With a hook or a store it also waits until all shards have caught up, for at most
     /// [`Options::timeout`], and then for the hook that is due.
     pub async fn connect(self) -> Result<NearCache, Error> {
+        self.start(None).await
+    }
+
+    /// Like [`NearCache::connect_since`]. These positions take the place of those in a [store](Builder::positions).
+    pub async fn connect_since(
+        self,
+        since: impl IntoIterator<Item = Position>,
+    ) -> Result<(NearCache, Listener), Error> {
+        let listener = self.setup.events.listen();
+        Ok((self.start(Some(Vec::from_iter(since))).await?, listener))
+    }
+
+    async fn start(self, since: Option<Vec<Position>>) -> Result<NearCache, Error> {
         let Builder { options, setup, hooks } = self;
         if hooks.is_empty() {
-            return NearCache::build(options, setup).await;
+            return NearCache::build(options, Setup { since: since.unwrap_or_default(), ..setup }).await;
         }
         let (syncing, timeout) = (Syncing::new(hooks), options.timeout);
-        let since = syncing.load().await?;
-        let events = Events::observed_by(syncing.backlog.clone());
+        let since = match since {
+            Some(since) => since,
+            None => syncing.load().await?,
+        };
+        let events = setup.events.observed_by(syncing.backlog.clone());
         let setup = Setup { since: since.clone(), events, syncing: Some(syncing.clone()), ..setup };
         let cache = NearCache::build(options, setup).await?;
         syncing.start(&cache, &since, Instant::now() + timeout).await?;

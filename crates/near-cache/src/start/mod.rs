@@ -3,5 +3,6 @@
 mod backlog;
 pub mod builder;
 pub mod changes;
+pub(crate) mod contact;
 pub mod positions;
 pub mod syncing;

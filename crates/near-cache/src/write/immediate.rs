@@ -14,16 +14,17 @@ use crate::write::fence::{FencedWrite, too_late};
 use crate::write::recovery::digest;
 use crate::write::turns::{Class, Turn};
 
-/// Writes in its turn. Gives the reply; none: a later write has taken its place.
+/// Writes in its turn. Gives whether a `del` has found its key.
 pub async fn write_now(
     loading: &Loading,
     fenced: FencedWrite<'_>,
     class: Class,
     content: Option<&Content>,
     send: impl Future<Output = Outcome>,
-) -> Result<Option<Frame>, Error> {
+) -> Result<bool, Error> {
     let guard = WriteGuard { loading, key: fenced.key, cleanup: Cleanup::Forget };
-    let Fetching { l1, recovery, .. } = &*loading.fetching;
+    let Fetching { l1, recovery, demand, .. } = &*loading.fetching;
+    demand.note_access();
     let (key, made) = (Bytes::copy_from_slice(fenced.key), loading.fetching.now());
     let mut ticket = loading.recovering.turns.ticket(&key, class);
     let sent = content.filter(|_| class == Class::Set).map(|content| digest(content.bytes()));
@@ -49,5 +50,6 @@ pub async fn write_now(
         }
         guard.finish();
     }
-    Ok(outcome?.map(|(answer, _)| answer.frame))
+    let has_removed = outcome?.is_some_and(|(answer, _)| matches!(answer.frame, Frame::Integer(1..)));
+    Ok(ticket.follows_value().unwrap_or(has_removed))
 }

@@ -120,7 +120,8 @@ impl Recovering {
     /// Writes, now or later.
     pub async fn bring(&self, key: &Bytes, write: Write) -> Result<Sent, Error> {
         // A loaded value is conditional anyway, and stands in for no other write.
-        let ticket = write.begun.is_none().then(|| self.turns.ticket(key, Class::Deferrable));
+        let class = if write.content.is_some() { Class::Put } else { Class::Remove };
+        let ticket = write.begun.is_none().then(|| self.turns.ticket(key, class));
         self.bring_in_turn(key, write, ticket).await
     }
 
@@ -230,8 +231,9 @@ impl Recovering {
         let now = self.fetching.now();
         let mut removal = self.intend(key, &None, now + lifetime, None, now);
         let asked = async {
-            self.turns.ticket(key, Class::Barrier).turn().await;
-            self.version(key).await
+            let turn = self.turns.ticket(key, Class::Barrier).turn().await;
+            // A later write has gone first, and this value must not replace it.
+            if turn == Turn::Overwritten { Err(unanswered()) } else { self.version(key).await }
         };
         let version = self.fetching.in_time(self.fetching.shard_of(key), policy, asked).await;
         let stored = store.await;
@@ -282,6 +284,10 @@ impl Recovering {
         now: Duration,
     ) -> Option<Trying<'a>> {
         let mut recovery = self.fetching.recovery.lock();
+        // If the write is deferred, the stream has to tell whether others have changed its key since.
+        if recovery.defers() || self.fetching.demand.has_room() {
+            self.fetching.demand.note_need();
+        }
         if begun.is_some() && recovery.holds(key) {
             return None;
         }

@@ -1,8 +1,8 @@
 //! Orders this process's writes of one key. A fenced write takes several requests, so the connection alone would not keep
 //! their order.
 //!
-//! One write of a key runs at a time. Of consecutive waiting writes of one class only the last is sent, and it supersedes the
-//! others. So a busy key costs few requests. There is one entry for each write that somebody holds a [`Ticket`] for.
+//! One write of a key runs at a time. Of the writes that wait behind it only the last is sent, and it supersedes the others, as far
+//! as their classes allow. So a busy key costs few round trips. There is one entry for each write that somebody holds a [`Ticket`] for.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -11,18 +11,46 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-/// Writes of one class can stand in for each other.
+/// What a write does, which decides what can stand in for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Class {
-    /// `put` and `remove`.
-    Deferrable,
+    Put,
+    Remove,
     Set,
     Del,
+    /// It also enters a queue, so only another of its class stands in for it.
     Behind,
     /// The removal that follows a cancelled write. A later write of any class supersedes it.
     Cleanup,
     /// It only waits for earlier writes.
     Barrier,
+}
+
+impl Class {
+    fn is_deferrable(self) -> bool {
+        matches!(self, Class::Put | Class::Remove)
+    }
+
+    /// Whether all that it does is replace or remove the value.
+    fn is_plain(self) -> bool {
+        matches!(self, Class::Put | Class::Remove | Class::Set | Class::Del)
+    }
+
+    /// Whether an earlier write need not be sent once this one has this outcome.
+    fn supersedes(self, earlier: Class, outcome: Turn) -> bool {
+        let is_replaced = match outcome {
+            Turn::Deferred => self.is_deferrable() && earlier.is_deferrable(),
+            _ => self.is_plain() && (earlier.is_plain() || earlier == Class::Barrier),
+        };
+        is_replaced || earlier == self || earlier == Class::Cleanup
+    }
+
+    /// Whether a later write may be sent in one turn with this one, which is the first that waits.
+    fn is_joined_by(self, later: Class) -> bool {
+        // Only the cluster knows whether the first `del` finds its key.
+        let is_open = self.is_plain() && self != Class::Del;
+        later == self || (is_open && (later.is_plain() || later == Class::Barrier))
+    }
 }
 
 /// Where a write stands.
@@ -46,6 +74,8 @@ pub struct Turns(Mutex<HashMap<Bytes, Line>>);
 struct Line {
     /// Those that are not superseded, by their tickets' numbers.
     writes: BTreeMap<u64, (Class, watch::Sender<Turn>)>,
+    /// Of each write that shares its turn with an earlier one: whether that leaves a value.
+    follows_value: HashMap<u64, bool>,
     issued: u64,
     tickets: usize,
     is_busy: bool,
@@ -56,10 +86,20 @@ impl Line {
         if self.is_busy {
             return;
         }
-        let mut waiting = self.writes.values().filter(|(_, turn)| *turn.borrow() == Turn::Waiting);
-        let Some(first) = waiting.next() else { return };
-        let (_, next) = waiting.take_while(|(class, _)| *class == first.0).last().unwrap_or(first);
-        next.send_replace(Turn::Running);
+        let mut waiting = self.writes.iter().filter(|(_, (_, turn))| *turn.borrow() == Turn::Waiting);
+        let Some((number, first)) = waiting.next() else { return };
+        self.follows_value.remove(number);
+        let mut last = first;
+        let joining = waiting.take_while(|(_, (class, _))| first.0.is_joined_by(*class));
+        for (number, write) in joining.filter(|(_, (class, _))| *class != Class::Barrier) {
+            if first.0 == Class::Del {
+                self.follows_value.remove(number);
+            } else {
+                self.follows_value.insert(*number, matches!(last.0, Class::Put | Class::Set));
+            }
+            last = write;
+        }
+        last.1.send_replace(Turn::Running);
         self.is_busy = true;
     }
 }
@@ -102,7 +142,7 @@ impl Ticket {
         let lines = self.turns.0.lock();
         let last = lines.get(&self.key).and_then(|line| line.writes.last_key_value());
         // A `put` or `remove` is written, deferred or refused in the open, so it is enough that one has begun.
-        last.is_some_and(|(number, (class, _))| *number > self.number && *class == Class::Deferrable)
+        last.is_some_and(|(number, (class, _))| *number > self.number && class.is_deferrable())
             || matches!(*self.turn.borrow(), Turn::Overwritten | Turn::Deferred)
     }
 
@@ -115,6 +155,11 @@ impl Ticket {
             line.advance();
         }
         self.turn.wait_for(|turn| *turn != Turn::Waiting).await.map_or(Turn::Waiting, |turn| *turn)
+    }
+
+    /// Whether the write before this one leaves a value, if both share a turn. The cluster has not seen that write.
+    pub fn follows_value(&self) -> Option<bool> {
+        self.turns.0.lock().get(&self.key)?.follows_value.get(&self.number).copied()
     }
 
     /// What earlier writes are told when this ticket is dropped; none: they are still to be sent.
@@ -132,14 +177,13 @@ impl Drop for Ticket {
             lines.remove(&self.key);
             return;
         }
+        line.follows_value.remove(&self.number);
         let Some((own, turn)) = line.writes.remove(&self.number) else { return };
         line.is_busy &= *turn.borrow() != Turn::Running;
         if let Some(earlier) = self.earlier {
             line.writes.retain(|number, (class, turn)| {
                 let now = *turn.borrow();
-                let ends = *number < self.number
-                    && now != Turn::Running
-                    && (*class == own || *class == Class::Cleanup);
+                let ends = *number < self.number && now != Turn::Running && own.supersedes(*class, earlier);
                 if ends {
                     turn.send_replace(earlier);
                 }

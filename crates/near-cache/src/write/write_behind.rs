@@ -30,6 +30,7 @@ use bytes::Bytes;
 use rand::RngExt;
 use rand::seq::SliceRandom;
 use slotcast_wire::frame::Frame;
+use slotcast_wire::position::Position;
 use slotcast_wire::slot::slot_of;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -226,9 +227,18 @@ impl WriteBehind {
         F: Future<Output = Result<(), E>>,
     {
         let own = rand::rng().random::<u64>().to_string();
+        let fetching = self.cache.fetching();
+        let mut queues = Vec::from_iter((0..QUEUES).map(|number| (queue(&self.name, number), None)));
+        // The stream costs less than asking for each queue. A cache without room would follow it for nothing else.
+        let is_heard =
+            fetching.demand.has_room() && queues.iter().all(|(queue, _)| fetching.l1.covers(queue));
+        let _following = is_heard.then(|| fetching.demand.hold());
         loop {
-            for number in 0..QUEUES {
-                match self.empty((queue(&self.name, number), &own), &store).await {
+            for (queue, empty_at) in &mut queues {
+                if empty_at.is_some_and(|at| fetching.is_unchanged_since(queue, at)) {
+                    continue;
+                }
+                match self.empty((queue.clone(), &own), empty_at, &store).await {
                     Err(Error::Refused(why)) if why.starts_with("NOPERM") => return Error::Refused(why),
                     Err(error @ Error::Refused(_)) => {
                         self.cache.reporter().report(Doing::Storing, None, error)
@@ -240,17 +250,21 @@ impl WriteBehind {
         }
     }
 
-    /// Stores what waits in a queue, unless another worker does.
+    /// Stores what waits in a queue, unless another worker does. `empty_at` is set to the position at which nothing waited.
     async fn empty<V, E, F>(
         &self,
         (queue, own): (Bytes, &str),
+        empty_at: &mut Option<Position>,
         store: &impl Fn(Portion<V>) -> F,
     ) -> Result<(), Error>
     where
         V: Stored,
         F: Future<Output = Result<(), E>>,
     {
-        let Frame::Array(names) = self.ask(&queue, &[b"HKEYS", &queue]).await? else { return Ok(()) };
+        let cluster = &self.cache.fetching().cluster;
+        let (answer, _) = cluster.request(slot_of(&queue), Kind::Read, &[b"HKEYS", &queue]).await?;
+        let Frame::Array(names) = answer.frame else { return Ok(()) };
+        *empty_at = answer.stamp.filter(|_| names.is_empty()).map(|(position, _)| position);
         let mut round = Round::of(names.into_iter().filter_map(bulk), &mut rand::rng());
         if round.left.is_empty() {
             return Ok(());

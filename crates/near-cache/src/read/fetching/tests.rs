@@ -33,7 +33,7 @@ fn fetching(stale_for: Duration) -> Fetching {
     recovery.tried(&l1, &key, number, Attempt::Failed, false);
     Fetching {
         l1,
-        cluster: Arc::new(Cluster::new(options.clone())),
+        cluster: Arc::new(Cluster::new(options.clone(), 0)),
         breaker: Breaker::default(),
         recovery: Arc::new(Mutex::new(recovery)),
         awaited: Arc::default(),
@@ -45,6 +45,7 @@ fn fetching(stale_for: Duration) -> Fetching {
         timeout: options.timeout,
         unheard: mpsc::channel(1).0,
         counts: Counts::default(),
+        demand: Arc::new(Demand::new(true)),
     }
 }
 
@@ -57,7 +58,7 @@ fn vouched_for() -> Fetching {
 /// In front of a single node that answers GET with what `get` says.
 async fn with_node(get: fn(&mut Recovery) -> &'static str) -> Arc<Fetching> {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let cluster = Arc::new(Cluster::new(Options::new([listener.local_addr().unwrap().to_string()])));
+    let cluster = Arc::new(Cluster::new(Options::new([listener.local_addr().unwrap().to_string()]), 0));
     let fetching = Fetching { cluster, flights: Flights::new(HOUR), ..fetching(Duration::ZERO) };
     let recovery = fetching.recovery.clone();
     tokio::spawn(async move {
