@@ -18,7 +18,7 @@ export class KeyvSlotcast extends EventEmitter {
   get(key: string): Promise<any>;
   /** `ttl` is in milliseconds. Without one, the value lives for up to a year. False: in an outage, the key is removed instead. */
   set(key: string, value: unknown, ttl?: number): Promise<boolean>;
-  /** Returns whether the key existed. */
+  /** Returns whether the key existed; true if an outage hides that. */
   delete(key: string): Promise<boolean>;
   /** Invalidates the namespace in all processes, with one write. Rejects if that write is deferred. */
   clear(): Promise<void>;

@@ -4,19 +4,22 @@
 // not yet heard of a `clear` must still overwrite and delete the keys that the others read. A value with an outdated token is lost, so a
 // write asks the leader for the token in parallel, and is repeated if that is another one.
 import { EventEmitter } from "node:events";
+import { setImmediate as nextTurn } from "node:timers/promises";
 import { adapterOrderOf } from "./adapter_order.js";
 import { UndecodableError } from "./content.js";
 import { accept } from "./drain.js";
 import { gather } from "./gather.js";
-import { KEYV_5, KEYV_6, delayOf } from "./keyv_lag.js";
+import { Delays, KEYV_5, KEYV_6 } from "./keyv_lag.js";
+import { declareNamespace } from "./keyv_prefixes.js";
 
 /** @import { NearCache } from "../index.js" */
 /** @import { KeyvSlotcast as Interface, KeyvSlotcastOptions } from "../keyv.js" */
+/** @import { Method } from "./keyv_lag.js" */
 /** @import { Scope } from "./scope.js" */
 
 /**
  * `key` holds its token, `prefix` is the start of its other keys, and `token` is the last one that this store has seen.
- * @typedef {{ name: string | undefined, key: string, prefix: string, scope: Scope, token?: unknown }} Namespace
+ * @typedef {{ name: string | undefined, key: string, prefix: string, scope: Scope, token?: unknown, isDeclared?: boolean }} Namespace
  */
 /** `after`: the end of the previous chunk, for an item of a long list. @typedef {{ namespace: Namespace, after?: Promise<unknown> }} Call */
 
@@ -33,13 +36,12 @@ const claimOf = ({ namespace, after }, name) => ({ names: [name], group: namespa
 /** @implements {Interface} */
 export class KeyvSlotcast extends EventEmitter {
   /** @type {any} */
-  opts = {};
+  #opts = {};
   #cache;
   #name;
   #opened;
   #order;
-  /** Those of the Keyv that has this store. @type {import("./keyv_lag.js").Lags | undefined} */
-  #lags;
+  #delays;
   /** Set while one public method calls another, which a subclass may have replaced. @type {Call | undefined} */
   #outer;
   /** One for each call that writes and has not ended. @type {Set<Promise<unknown>>} */
@@ -51,6 +53,7 @@ export class KeyvSlotcast extends EventEmitter {
     this.#cache = cache;
     this.#name = name;
     this.#order = adapterOrderOf(cache);
+    this.#delays = new Delays(cache);
     this.#opened = this.#open(undefined);
   }
 
@@ -60,6 +63,7 @@ export class KeyvSlotcast extends EventEmitter {
 
   set namespace(name) {
     this.#opened = this.#open(name);
+    if (name) this.#declare(this.#opened);
   }
 
   /**
@@ -67,41 +71,51 @@ export class KeyvSlotcast extends EventEmitter {
    * declared, both pass times to live.
    */
   get capabilities() {
-    this.#lags = KEYV_6;
+    this.#delays.attach(KEYV_6);
     return undefined;
   }
 
   /** Keyv 5 reads this right after it has subscribed to the store's errors. */
   get [Symbol.iterator]() {
-    if (this.listenerCount("error")) this.#lags ??= KEYV_5;
+    if (this.listenerCount("error")) this.#delays.attach(KEYV_5);
     return undefined;
+  }
+
+  get opts() {
+    this.#delays.finishAttaching();
+    return this.#opts;
+  }
+
+  set opts(opts) {
+    this.#opts = opts;
   }
 
   /** @param {string} key @returns {Promise<any>} */
   get(key) {
-    return this.#enter(delayOf(this.#lags, "read"), (call) => this.#readInOrder(call, key));
+    return this.#enter(this.#delayOfRead(), (call) => this.#readInOrder(call, key));
   }
 
   /** @param {string} key @param {unknown} value @param {number} [ttl] in ms; none or 0: no expiry */
   async set(key, value, ttl) {
     const ttlMs = Math.min(Math.ceil(ttl || Infinity), MAX_TTL_MS);
-    return this.#write(delayOf(this.#lags, "set", value), (call) => {
+    return this.#write("set", value, (call) => {
       return ttlMs <= 0 ? this.#remove(call, key).then(() => true) : this.#store(call, key, value, ttlMs);
     });
   }
 
   /** @param {string} key */
   async delete(key) {
-    return this.#write(delayOf(this.#lags, "delete"), async (call) => {
+    return this.#write("delete", undefined, async (call) => {
       // The key must go even if nobody can tell whether it exists.
       const asking = this.#nested(call, () => this.has(key)).catch(() => true);
-      await this.#remove(call, key);
-      return asking;
+      const sent = await this.#remove(call, key);
+      // In an outage only an answer from this process is worth waiting for.
+      return sent === "later" ? Promise.race([asking, nextTurn(true)]) : asking;
     });
   }
 
   async clear() {
-    await this.#write(delayOf(this.#lags, "clear"), ({ namespace }) => this.#order.run({ names: [namespace.key] }, async (hold) => {
+    await this.#write("clear", undefined, ({ namespace }) => this.#order.run({ names: [namespace.key] }, async (hold) => {
       const clearing = namespace.scope.clear();
       hold(clearing);
       namespace.token = undefined;
@@ -117,33 +131,33 @@ export class KeyvSlotcast extends EventEmitter {
 
   /** @param {string[]} keys */
   async getMany(keys) {
-    return this.#enter(delayOf(this.#lags, "read"), this.#each(keys, (key) => this.get(key)));
+    return this.#enter(this.#delayOfRead(), this.#each(keys, (key) => this.get(key)));
   }
 
   /** @param {{ key: string, value: unknown, ttl?: number }[]} entries */
   async setMany(entries) {
-    return this.#write(delayOf(this.#lags, "setMany", entries[0]?.value), this.#each(entries, ({ key, value, ttl }) => this.set(key, value, ttl)));
+    return this.#write("setMany", entries[0]?.value, this.#each(entries, ({ key, value, ttl }) => this.set(key, value, ttl)));
   }
 
   /** @param {string[]} keys @returns {Promise<any>} */
   async deleteMany(keys) {
-    const existed = await this.#write(delayOf(this.#lags, "deleteMany"), this.#each(keys, (key) => this.delete(key)));
-    return this.#lags === KEYV_6 ? existed : existed.every(Boolean);
+    const existed = await this.#write("deleteMany", undefined, this.#each(keys, (key) => this.delete(key)));
+    return this.#delays.lags === KEYV_6 ? existed : existed.every(Boolean);
   }
 
   /** @param {string[]} keys */
   async hasMany(keys) {
-    return this.#enter(delayOf(this.#lags, "read"), this.#each(keys, (key) => this.has(key)));
+    return this.#enter(this.#delayOfRead(), this.#each(keys, (key) => this.has(key)));
   }
 
   async disconnect() {
-    await this.#enter(delayOf(this.#lags, "disconnect"), () => Promise.allSettled(this.#writes));
+    await this.#enter(this.#delays.of("disconnect"), () => Promise.allSettled(this.#writes));
   }
 
   /** @returns {AsyncGenerator<[string, any], void>} */
   async *iterator() {
     const namespace = this.#current;
-    await this.#enter(delayOf(this.#lags, "iterator"), () => Promise.allSettled(this.#writes));
+    await this.#enter(this.#delays.of("iterator"), () => Promise.allSettled(this.#writes));
     for await (const keys of namespace.scope.scan()) {
       const values = await Promise.all(gather(() => keys.map((key) => this.#readInOrder({ namespace }, key).catch((error) => {
         if (!(error instanceof UndecodableError)) throw error; // leases and the records of `newestWins` have the same prefix
@@ -155,7 +169,14 @@ export class KeyvSlotcast extends EventEmitter {
   /** A subclass's field `namespace` hides the setter. */
   get #current() {
     if (this.namespace !== this.#opened.name) this.#opened = this.#open(this.namespace);
+    if (!this.#opened.isDeclared) this.#declare(this.#opened);
     return this.#opened;
+  }
+
+  /** Without a namespace the prefix covers all others, so that one waits for a call: Keyv may yet set a namespace. @param {Namespace} namespace */
+  #declare(namespace) {
+    declareNamespace(this.#cache, this.#name, namespace.key);
+    namespace.isDeclared = true;
   }
 
   /** @param {string | undefined} name @returns {Namespace} */
@@ -167,17 +188,24 @@ export class KeyvSlotcast extends EventEmitter {
     return { name, key, prefix: `${key}:`, scope: /** @type {Scope} */ (this.#cache.scope(key)) };
   }
 
+  #delayOfRead() {
+    return this.#outer ? 0 : this.#delays.ofRead();
+  }
+
   /** Begins a call in the application's order (keyv_lag.js). @template T @param {number} microtasks @param {(call: Call) => Promise<T>} act */
   async #enter(microtasks, act) {
     const call = this.#outer ?? { namespace: this.#current };
-    for (let left = this.#outer ? 0 : microtasks; left > 0; left--) await undefined;
+    for (let left = microtasks; left > 0; left--) await undefined;
     return await act(call);
   }
 
-  /** The same for a call that `close` and `disconnect` wait for. @template T @param {number} microtasks @param {(call: Call) => Promise<T>} act */
-  #write(microtasks, act) {
-    const writing = this.#enter(microtasks, act);
-    if (this.#outer) return writing;
+  /**
+   * The same for a call that `close` and `disconnect` wait for.
+   * @template T @param {Method} method @param {unknown} value One that it writes. @param {(call: Call) => Promise<T>} act
+   */
+  #write(method, value, act) {
+    if (this.#outer) return this.#enter(0, act);
+    const writing = this.#enter(this.#delays.of(method, value), act);
     const forget = () => this.#writes.delete(writing);
     this.#writes.add(writing);
     writing.then(forget, forget);
