@@ -7,7 +7,7 @@ export interface HandlerOptions {
   ttlMs?: number;
   /** How long a render waits for one read or write of the cache before it goes on without it (500). */
   timeoutMs?: number;
-  /** Gets the error of each read or write that failed or took too long (a warning on the console). */
+  /** Gets the error of each read or write that failed or took too long (a warning on the console, which names no key). */
   onError?: (error: unknown) => void;
 }
 

@@ -4,6 +4,8 @@ import { AsyncLocalStorage } from "node:async_hooks";
 import { createHash, randomUUID } from "node:crypto";
 import { buffer } from "node:stream/consumers";
 import { accept } from "./drain.js";
+import { withoutKeys } from "./errors.js";
+import { declarePrefix } from "./hearing.js";
 import { Build } from "./next_build.js";
 import { Entries } from "./next_entries.js";
 import { Pages } from "./next_pages.js";
@@ -14,8 +16,9 @@ import { within } from "./within.js";
 /** @import { CacheControl, Lookup } from "./next_build.js" */
 /** @import { Attempt } from "./next_pages.js" */
 /**
- * @typedef {{ cache: NearCache, entries: Entries, attempt: Attempt, onError: (error: unknown) => void, outsideRender: <T>(call: () => T) => T,
- *   revalidate: (tags: string[], profile?: { expire?: number }) => Promise<void> }} Parts
+ * `report` gets a failure and what a log may say of it: no keys, which hold paths with their parameters.
+ * @typedef {{ cache: NearCache, entries: Entries, attempt: Attempt, report: (error: unknown, text: string) => void,
+ *   outsideRender: <T>(call: () => T) => T, revalidate: (tags: string[], profile?: { expire?: number }) => Promise<void> }} Parts
  */
 /** `isReplaced`: the render of a later call has ended first. @typedef {{ isReplaced: boolean, writing?: Promise<void> }} SetCall */
 
@@ -29,29 +32,39 @@ const BUILD_DATA_SECONDS = 3_600;
 /** The clock of Next.js's own timestamps. */
 const now = () => performance.timeOrigin + performance.now();
 
-/** @param {unknown} error */
-const warn = (error) => console.warn("slotcast's cache handler:", error instanceof Error ? error.message : error);
+/** @param {string} text */
+const warn = (text) => console.warn("slotcast's cache handler:", text);
 
 /** @param {NearCache} cache @param {HandlerOptions} [options] @returns {Handlers} */
-export function createHandlers(cache, { name = "next", ttlMs = 30 * 86_400_000, timeoutMs = 500, onError = warn } = {}) {
+export function createHandlers(cache, { name = "next", ttlMs = 30 * 86_400_000, timeoutMs = 500, onError } = {}) {
   for (const [option, ms] of Object.entries({ ttlMs, timeoutMs })) {
     if (!Number.isSafeInteger(ms) || ms <= 0) throw new RangeError(`${option} must be a whole number above 0, not ${ms}`);
   }
+  declarePrefix(cache, `${name}:`);
   const entries = new Entries(cache, { name, ttlMs, now });
+  /** @type {Parts["report"]} */
+  const report = (error, text) => (onError ? onError(error) : warn(text));
   // In a render's async context Next.js takes the cache's use of time and randomness for the page's, and aborts the prerender.
   const outsideRender = AsyncLocalStorage.snapshot();
   /** A page can be rendered without the cache, so a failure is a miss. @type {Attempt} */
-  const attempt = (call) => outsideRender(() => within("the cluster", call(), timeoutMs).catch((error) => void onError(error)));
+  const attempt = (call) => outsideRender(() => {
+    const caller = { hasGivenUp: false };
+    return within("the cluster", call(caller), timeoutMs).catch((error) => {
+      caller.hasGivenUp = true;
+      report(error, `a read or write has failed, or taken more than ${timeoutMs} ms (${withoutKeys(error)})`);
+      return undefined;
+    });
+  });
   /** @type {Parts["revalidate"]} */
   const revalidate = (tags, profile) => outsideRender(() => entries.revalidate(tags, profile));
   /** @type {Parts} */
-  const parts = { cache, entries, attempt, onError, outsideRender, revalidate };
+  const parts = { cache, entries, attempt, report, outsideRender, revalidate };
   return { CacheHandler: handlerClass(parts), useCacheHandler: useCacheHandler(parts) };
 }
 
 /** What all requests of a process share. @param {string} folder @param {Parts} parts */
-function openSite(folder, { cache, entries, attempt, onError }) {
-  const build = new Build(folder, now(), onError);
+function openSite(folder, { cache, entries, attempt, report }) {
+  const build = new Build(folder, now(), (error) => report(error, error.message));
   // Registered this early, a build learns of a flush before its first server starts.
   const registering = build.isRunning ? attempt(() => accept(cache, entries.history.startOf(build))) : undefined;
   const pages = new Pages(build, { entries, attempt, now });
@@ -107,7 +120,7 @@ function handlerClass(parts) {
       const { tags = [], cacheControl, isImplicitBuildTimeCache } = context;
       const [name, expire] = isImplicitBuildTimeCache ? [ofBuild(key), BUILD_DATA_SECONDS] : [`data:${key}`, cacheControl?.expire];
       const began = this.#firstReadAt.get(key) ?? this.#began;
-      await attempt(() => entries.set(name, { value, lastModified: Math.floor(now()), cacheControl }, { tags, began, expire }));
+      await attempt((caller) => entries.set(name, { value, lastModified: Math.floor(now()), cacheControl }, { tags, began, expire, caller }));
     }
 
     /** @param {string | string[]} tags @param {{ expire?: number }} [profile] */
@@ -120,7 +133,7 @@ function handlerClass(parts) {
 }
 
 /** @param {Parts} parts */
-function useCacheHandler({ cache, entries, attempt, revalidate, onError }) {
+function useCacheHandler({ cache, entries, attempt, revalidate, report }) {
   /** Of each key, the calls of `set` under way, the oldest first. `get` must wait for their renders. @type {Map<string, SetCall[]>} */
   const pending = new Map();
   // Under `next dev` the build's id stays the same when the code is edited between two runs.
@@ -136,7 +149,7 @@ function useCacheHandler({ cache, entries, attempt, revalidate, onError }) {
     // Earlier renders are not waited for, because one may never end.
     const calls = pending.get(key) ?? [];
     for (const earlier of calls.slice(0, calls.indexOf(call))) earlier.isReplaced = true;
-    await attempt(() => entries.set(nameOf(key), entry, { tags, began: timestamp, expire }));
+    await attempt((caller) => entries.set(nameOf(key), entry, { tags, began: timestamp, expire, caller }));
   }
 
   return {
@@ -152,7 +165,7 @@ function useCacheHandler({ cache, entries, attempt, revalidate, onError }) {
       /** @type {SetCall} */
       const call = { isReplaced: false };
       pending.set(key, [...(pending.get(key) ?? []), call]);
-      call.writing = accept(cache, write(key, rendering, call).catch(onError));
+      call.writing = accept(cache, write(key, rendering, call).catch((error) => report(error, `a render has failed (${withoutKeys(error)})`)));
       await call.writing.finally(() => {
         const left = pending.get(key)?.filter((other) => other !== call && !other.isReplaced);
         if (left?.length) pending.set(key, left);

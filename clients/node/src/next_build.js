@@ -34,7 +34,7 @@ export class Build {
   /** @type {{ FileCache: any, lifetimes: any, tags: any, listedKinds: unknown[] } | undefined} */
   #next;
 
-  /** @param {string} serverDistDir @param {number} now @param {(error: unknown) => void} onError */
+  /** @param {string} serverDistDir @param {number} now @param {(error: Error) => void} onError */
   constructor(serverDistDir, now, onError) {
     this.#folder = resolve(serverDistDir);
     // The times of files do not survive a copy.

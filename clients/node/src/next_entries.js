@@ -24,6 +24,7 @@ import { History } from "./next_history.js";
 /** @typedef {{ tokens: Tokens[], began: number, data: string }} Stored */
 /** @typedef {"fresh" | "stale" | "expired"} State */
 /** @typedef {{ value: any, state: State }} Found */
+/** `hasGivenUp`: its time is over, and the write has been reported as failed. @typedef {{ hasGivenUp: boolean }} Caller */
 
 /** Tags whose last change this process remembers. For others, only the writer's clock tells when it was. */
 const MAX_SEEN = 50_000;
@@ -93,17 +94,29 @@ export class Entries {
 
   /**
    * @param {string} key @param {unknown} value
-   * @param {{ tags: string[], began: number, expire?: number }} about `began`: before the render read anything. `expire`: in seconds.
+   * @param {{ tags: string[], began: number, expire?: number, caller?: Caller }} about `began`: before the render read anything. `expire`: in seconds.
    */
-  async set(key, value, { tags, began, expire = Infinity }) {
+  async set(key, value, { tags, began, expire = Infinity, caller }) {
     const ttlMs = Math.min(Math.ceil(expire * 1_000), this.#ttlMs);
     if (ttlMs <= 0) return;
     // Not JSON: values hold Buffers and Maps.
     const data = serialize(value).toString("base64");
     const name = `${this.#name}:${key}`;
-    await this.#writeInOrder([name], Promise.all(tags.map((tag) => this.#tokensOf(tag, began))), async (tokens) => {
-      if (!tokens.includes(undefined)) await this.#cache.set(name, { tokens, began, data }, { ttlMs });
+    await this.#writeInOrder([name], Promise.all(tags.map((tag) => this.#tokensOf(tag, began))), async (tokens, hold) => {
+      if (tokens.includes(undefined)) return;
+      const stored = { tokens, began, data };
+      await (caller?.hasGivenUp ? hold(this.#setLate(name, stored, ttlMs)) : this.#cache.set(name, stored, { ttlMs }));
     });
+  }
+
+  /**
+   * A write that has been reported as failed overwrites nothing: another server may have stored a newer render since. What it finds
+   * may also be the entry that it was to replace, so that is removed.
+   * @param {string} name @param {unknown} stored @param {number} ttlMs
+   */
+  async #setLate(name, stored, ttlMs) {
+    const { source } = await this.#cache.read(name, async () => stored, { ttlMs, refreshAt: 1 });
+    if (source !== "loader") await this.#cache.delete(name);
   }
 
   /**
@@ -130,14 +143,18 @@ export class Entries {
   }
 
   /**
-   * Writes keys once `reading` has ended. Later calls for these keys wait until the cache has the write.
-   * @template T, R @param {string[]} keys @param {Promise<T>} reading @param {(read: T) => Promise<R>} write
+   * Writes keys once `reading` has ended. Later calls for these keys wait until the cache has the write, and for what `write` gives to
+   * `hold` at once.
+   * @template T, R @param {string[]} keys @param {Promise<T>} reading
+   * @param {(read: T, hold: (work: Promise<void>) => Promise<void>) => Promise<R>} write
    */
   #writeInOrder(keys, reading, write) {
     reading.catch(() => {}); // the caller gets a failure in its turn
     return accept(this.#cache, this.#order.run({ names: keys }, async (hold) => {
-      const started = reading.then((read) => ({ writing: write(read) }));
-      hold(started);
+      /** @type {Promise<void> | undefined} */
+      let held;
+      const started = reading.then((read) => ({ writing: write(read, (work) => (held = work)) }));
+      hold(started.then(() => held));
       return (await started).writing;
     }));
   }

@@ -6,8 +6,8 @@ import { isRefused } from "./errors.js";
 import { STALE_TAG, pathOf } from "./next_build.js";
 
 /** @import { Build, CacheControl, Lookup, Page } from "./next_build.js" */
-/** @import { Entries, Found } from "./next_entries.js" */
-/** @typedef {<T>(call: () => Promise<T>) => Promise<T | undefined>} Attempt Reports a failure or a timeout, and gives undefined then. */
+/** @import { Caller, Entries, Found } from "./next_entries.js" */
+/** @typedef {<T>(call: (caller: Caller) => Promise<T>) => Promise<T | undefined>} Attempt Reports a failure or a timeout, and gives undefined then. */
 
 const TAGS_HEADER = "x-next-cache-tags";
 /** The limit of each of the two sets of pages that a process keeps outside the near cache. */
@@ -105,8 +105,8 @@ export class Pages {
       if (built && (built.value || value)) await this.#entries.revalidate([replacedTag(key)]);
     };
     this.#remember(key, page);
-    await this.#attempt(() => Promise.all([
-      this.#entries.set(this.#nameOf(key), page, { tags: [...(context.tags ?? []), ...tags], began, expire: cacheControl?.expire }),
+    await this.#attempt((caller) => Promise.all([
+      this.#entries.set(this.#nameOf(key), page, { tags: [...(context.tags ?? []), ...tags], began, expire: cacheControl?.expire, caller }),
       replaceBuilt(),
     ]));
   }
