@@ -3,10 +3,11 @@
 //! A mirror has one call open to its shard's leader, which answers when it has applied another entry. The leader keeps no state.
 //!
 //! ```text
-//! request = shard | lineage | index | [life]
+//! request = shard | lineage | index | [life | 1]
 //! answer  = is complete | µs held | µs since a quorum stood behind it | [origins] | delta        empty: ask again
 //! ```
-//! A request that names the life of its node's stand-in gets the origins of that sender's batches, and those of moves.
+//! A request that names the life of its node's stand-in gets the origins of that sender's batches, and those of moves. The 1
+//! behind it asks for records with their databases and reasons.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -59,6 +60,7 @@ async fn answer(server: &Server, from: NodeId, mut request: &[u8]) -> Option<Vec
     let mut next = || read_short(&mut request).ok();
     let (shard, lineage, index) = (GroupId(next()?.try_into().ok()?), next()?, next()?);
     let life = next();
+    let has_details = next() == Some(1);
     context.view().filter(|view| view.topology.nodes.contains_key(&from) && view.serves(shard))?;
     let (group, ring) = (context.groups.load().get(&shard)?.clone(), context.rings.ring(shard)?);
     let news = async {
@@ -72,7 +74,7 @@ async fn answer(server: &Server, from: NodeId, mut request: &[u8]) -> Option<Vec
     let _ = timeout(HOLD, news).await;
     // In this order: what was acknowledged by then is in the ring.
     let (as_of, now, extent) = (group.as_of()?, Instant::now(), ring.extent());
-    let mut delta = Delta::after(&ring, (lineage, index));
+    let mut delta = Delta::after(&ring, (lineage, index), has_details);
     let (lineage, index) = Some(delta.end()).filter(|(lineage, _)| *lineage != 0)?;
     let mut out = Vec::new();
     put_short(&mut out, (lineage == extent.lineage && index >= extent.head).into());
@@ -132,7 +134,9 @@ async fn fill(server: &Server, bus: &Bus, shard: GroupId) {
             let author_of = |life, number| sender.as_ref()?.silent_author(life, number);
             source.follow(trackers, mirror, rings.ring(shard).as_deref(), author_of, Instant::now());
         }
-        if is_new || has_news {
+        if is_new {
+            rings.notify_all();
+        } else if has_news {
             rings.notify();
         }
         rings.mirrors.progress.notify_waiters();
@@ -143,7 +147,7 @@ async fn fill(server: &Server, bus: &Bus, shard: GroupId) {
     let replica = rings.ring(shard).filter(|_| server.shards.load().contains_key(&shard));
     source.end_mirror(trackers, replica.as_deref());
     rings.mirrors.end(shard);
-    rings.notify();
+    rings.notify_all();
 }
 
 /// The leader's answer, unless another node leads before it comes.
@@ -157,7 +161,10 @@ async fn ask(
     let (mut routes, view) = (server.routes.clone()?, server.context.view()?);
     let leader = view.leader(shard)?;
     let mut request = Vec::new();
-    [shard.0.into(), lineage, index].into_iter().chain(life).for_each(|field| put_short(&mut request, field));
+    let since_version_8 = life.into_iter().flat_map(|life| [life, 1]);
+    for field in [shard.0.into(), lineage, index].into_iter().chain(since_version_8) {
+        put_short(&mut request, field);
+    }
     if leader == view.me {
         // Its replica is to go, and still leads.
         return answer(server, leader, &request).await.map(Bytes::from);

@@ -256,7 +256,7 @@ pub const WAIT_REASONS: u16 = 8;
 pub const MIXED_BATCHES: u16 = 8;
 
 /// A leader tells a node without a replica what `CLIENT TRACKING` needs: a read's position and keys (`Outcome::Tracked`), and what
-/// caused a mirrored change.
+/// caused a mirrored change. A mirror also gets each change's database and reason.
 pub const RELAYED_TRACKING: u16 = 8;
 
 // Version 8: shards and their logs

@@ -601,7 +601,7 @@ fn streams_word(args: Args<'_>) -> Option<usize> {
         let is = |option: &[u8]| word.eq_ignore_ascii_case(option);
         at += match () {
             _ if is(b"streams") => return Some(at),
-            _ if is(b"count") || is(b"block") || is(b"prefix") => 2,
+            _ if is(b"count") || is(b"block") || is(b"prefix") || is(b"db") => 2,
             _ if is(b"group") => 3,
             _ => 1,
         };

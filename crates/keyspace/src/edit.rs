@@ -196,9 +196,10 @@ impl Locked<'_> {
         let table = slot.table_memory() as i64 - before as i64;
         keyspace.follow(slot_number, slot, table);
         self.tally.add(Usage::of_bytes(table) - record.usage());
-        let change = if record.is_lapsed(now) { Change::Expired } else { change };
-        self.note(slot_number, key, change);
-        Some((record, change))
+        let outcome = if record.is_lapsed(now) { Change::Expired } else { change };
+        // A cache may go on serving an expired value as stale, but not one that a command wanted gone.
+        self.note(slot_number, key, if change == Change::Removed { change } else { outcome });
+        Some((record, outcome))
     }
 
     /// Evicts a key, unless it has another `version` by now; how it went, if it did.

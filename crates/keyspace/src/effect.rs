@@ -80,7 +80,7 @@ impl Audience for Everybody {
 pub enum Change {
     /// Its value or its deadline was set.
     Set,
-    /// A command removed it.
+    /// A command removed it, even if its time had come.
     Removed,
     /// Its time came.
     Expired,

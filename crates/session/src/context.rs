@@ -21,6 +21,7 @@ use slotcast_tracking::ring::Ring;
 use slotcast_tracking::rings::Rings;
 use slotcast_tracking::table::Table;
 use tokio::sync::mpsc;
+use tokio::time::Instant;
 
 use crate::pubsub::registry::Registry;
 use crate::sampling::Samples;
@@ -94,6 +95,19 @@ impl Context {
         let mirrored =
             self.rings.mirrors.all().get(&shard).filter(|_| is_standalone).map(|mirror| mirror.ring.clone());
         mirrored.or_else(|| self.rings.ring(shard).filter(|_| self.keyspaces.load().contains_key(&shard)))
+    }
+
+    /// When a quorum last stood behind one of a shard's logs. To be asked before the log is read.
+    pub fn confirmed_at(&self, shard: GroupId, log: &Arc<Ring>) -> Option<Instant> {
+        let now = Instant::now();
+        if let Some(mirror) =
+            self.rings.mirrors.all().get(&shard).filter(|mirror| Arc::ptr_eq(&mirror.ring, log))
+        {
+            return mirror.as_of(now);
+        }
+        let as_of = if self.cluster.is_some() { self.groups.load().get(&shard)?.as_of()? } else { now };
+        // Another replica may have taken its place meanwhile.
+        self.rings.ring(shard).filter(|own| Arc::ptr_eq(own, log)).map(|_| as_of)
     }
 
     /// The view a request goes by.

@@ -105,8 +105,11 @@ impl Session {
         };
         let broadcast = self.tracking.on && self.tracking.scope == Scope::Broadcast;
         let tracked = || !broadcast || self.hears(&self.tracking.prefixes.iter().collect::<Vec<_>>());
-        let followed =
-            || self.following.as_ref().is_none_or(|following| self.hears(&following.feed.wishes().prefixes));
+        let followed = || {
+            self.following
+                .as_ref()
+                .is_none_or(|following| self.hears(&following.feed.wishes().interest.prefixes))
+        };
         let monitored =
             || !self.monitors || user.selectors().any(|selector| selector.admits_command("monitor", None));
         user.is_unlimited() || (subscribed() && tracked() && followed() && monitored())

@@ -11,9 +11,9 @@ use crate::forwarding::messages::MessageId;
 /// Who hears of effects. Called while the locks of the slots concerned are held, in the order of application, so
 /// that nothing can be read between a change and its notice; it must be short and must not touch the keyspace.
 pub trait Observer: Audience + Send + Sync {
-    /// What applying one unit of the entry at `index` did. `author` is the connection that asked for it, if it is one
+    /// What applying one unit of the entry at `index` did to a database. `author` is the connection that asked for it, if it is one
     /// of this node's.
-    fn observe(&self, index: u64, author: Option<u64>, effects: &[Effect]);
+    fn observe(&self, index: u64, database: u32, author: Option<u64>, effects: &[Effect]);
     /// How many changes it has heard of the entry at `index`.
     fn count_of(&self, _index: u64) -> u64 {
         0
@@ -55,7 +55,7 @@ pub trait Observer: Audience + Send + Sync {
 }
 
 impl Observer for Nobody {
-    fn observe(&self, _: u64, _: Option<u64>, _: &[Effect]) {}
+    fn observe(&self, _: u64, _: u32, _: Option<u64>, _: &[Effect]) {}
 
     fn applied(&self, _: u64) {}
 

@@ -199,7 +199,7 @@ mod tests {
             self.removed.fetch_add(1, Relaxed);
         }
 
-        fn observe(&self, _: u64, _: Option<u64>, _: &[Effect]) {}
+        fn observe(&self, _: u64, _: u32, _: Option<u64>, _: &[Effect]) {}
         fn applied(&self, _: u64) {}
         fn replaced(&self, _: u64, _: u64) {}
         fn looked_up(&self, _: Lookups) {}

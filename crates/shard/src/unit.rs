@@ -244,11 +244,11 @@ impl Shard {
             Some(index) if effects.is_empty() => index,
             None if effects.is_empty() => self.history.applied(),
             Some(index) => {
-                self.observer.observe(index, occasion.asker.author, effects);
+                self.observer.observe(index, self.keyspace.number, occasion.asker.author, effects);
                 index
             }
             None => self.history.number(|index| {
-                self.observer.observe(index, occasion.asker.author, effects);
+                self.observer.observe(index, self.keyspace.number, occasion.asker.author, effects);
                 self.observer.applied(index);
             }),
         }

@@ -3,15 +3,16 @@
 use slotcast_base::id::StreamId;
 use slotcast_wire::invalidation::Reason;
 
+use crate::interest::Interest;
 use crate::ring::{Cursor, Next, Ring};
-use crate::segment::Touched;
+use crate::segment::{Detail, Record, Touched};
 use crate::slots::Slots;
 
 /// What changed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
     /// One key.
-    Key(Box<[u8]>),
+    Key(Box<[u8]>, Option<Detail>),
     /// Any key of a slot.
     Slot(u16),
     /// Any key of the shard.
@@ -27,35 +28,37 @@ pub struct Excerpt {
     pub changes: Vec<(StreamId, Change)>,
     /// The log index up to which the log was searched.
     pub searched: u64,
+    /// It has every wanted change that the log had when it began, and the log has reached `searched`.
+    pub is_complete: bool,
     /// Slots that may have left the shard in the part that the log has forgotten.
     pub moved: Option<Slots>,
 }
 
 impl Excerpt {
     /// What comes after an id, up to another, and `count` changes at most. If the log does not reach back so far, it
-    /// begins with a change of everything. With `prefixes`, keys that begin with none of them are left out.
-    pub fn after(ring: &Ring, after: StreamId, upto: StreamId, count: usize, prefixes: &[Box<[u8]>]) -> Self {
+    /// begins with a change of everything. What is of no interest is left out.
+    pub fn after(ring: &Ring, after: StreamId, upto: StreamId, count: usize, interest: &Interest) -> Self {
         let extent = ring.extent();
         // Whoever has all of an entry needs only later ones; of another entry the rest must be there.
         let seen = if after.seq == u64::MAX { after.ms } else { after.ms.saturating_sub(1) };
-        let mut excerpt = Self { lineage: extent.lineage, changes: Vec::new(), searched: 0, moved: None };
+        let mut excerpt = Self::empty(extent.lineage);
         if seen >= extent.floor {
-            excerpt.walk(ring, seen, (after, upto), count, prefixes);
+            excerpt.walk(ring, seen, (after, upto), count, interest);
         } else {
             let floor = StreamId { ms: extent.floor, seq: u64::MAX };
             excerpt.moved = ring.moved_since(seen);
             excerpt.changes.push((floor, Change::All(Reason::Window)));
-            excerpt.walk(ring, extent.floor, (floor, upto), count, prefixes);
+            excerpt.walk(ring, extent.floor, (floor, upto), count, interest);
         }
         excerpt
     }
 
     /// What the log holds, up to an id.
-    pub fn from_floor(ring: &Ring, upto: StreamId, count: usize, prefixes: &[Box<[u8]>]) -> Self {
+    pub fn from_floor(ring: &Ring, upto: StreamId, count: usize, interest: &Interest) -> Self {
         let extent = ring.extent();
-        let mut excerpt = Self { lineage: extent.lineage, changes: Vec::new(), searched: 0, moved: None };
+        let mut excerpt = Self::empty(extent.lineage);
         let floor = StreamId { ms: extent.floor, seq: u64::MAX };
-        excerpt.walk(ring, extent.floor, (floor, upto), count, prefixes);
+        excerpt.walk(ring, extent.floor, (floor, upto), count, interest);
         excerpt
     }
 
@@ -64,34 +67,40 @@ impl Excerpt {
         self.changes.is_empty()
     }
 
+    fn empty(lineage: u64) -> Self {
+        Self { lineage, changes: Vec::new(), searched: 0, is_complete: false, moved: None }
+    }
+
     fn walk(
         &mut self,
         ring: &Ring,
         from: u64,
         (after, upto): (StreamId, StreamId),
         count: usize,
-        prefixes: &[Box<[u8]>],
+        interest: &Interest,
     ) {
         let mut cursor = Cursor::at(self.lineage, from);
         let mut last = StreamId { ms: from, seq: u64::MAX };
         while self.changes.len() < count && cursor.index < upto.ms {
-            // A ring that has moved on meanwhile is read from its new floor next time.
-            let Next::Stretch(stretch) = ring.next(&cursor) else { return };
+            let stretch = match ring.next(&cursor) {
+                Next::Stretch(stretch) => stretch,
+                Next::Nothing => {
+                    self.is_complete = cursor.index <= ring.extent().head;
+                    self.searched = cursor.index;
+                    return;
+                }
+                // A ring that has moved on meanwhile is read from its new floor next time.
+                Next::Forgotten | Next::OtherLineage => return,
+            };
             let changes = &mut self.changes;
-            stretch.walk(&mut cursor, |index, touched| {
+            stretch.walk(&mut cursor, |index, record| {
                 last = if last.ms == index {
                     StreamId { ms: index, seq: last.seq + 1 }
                 } else {
                     StreamId { ms: index, seq: 0 }
                 };
-                let is_wanted = match touched {
-                    Touched::Key(_, key) if !prefixes.is_empty() => {
-                        prefixes.iter().any(|prefix| key.starts_with(prefix))
-                    }
-                    _ => true,
-                };
-                if is_wanted && last > after && last <= upto && changes.len() < count {
-                    changes.push((last, change(touched)));
+                if interest.wants(record) && last > after && last <= upto && changes.len() < count {
+                    changes.push((last, change(record)));
                 }
             });
             self.searched = cursor.index;
@@ -99,9 +108,9 @@ impl Excerpt {
     }
 }
 
-fn change(touched: Touched<'_>) -> Change {
-    match touched {
-        Touched::Key(_, key) => Change::Key(key.into()),
+fn change(record: Record<'_>) -> Change {
+    match record.touched {
+        Touched::Key(_, key) => Change::Key(key.into(), record.detail),
         Touched::Slot(slot) => Change::Slot(slot),
         Touched::All => Change::All(Reason::Flushed),
     }
@@ -127,7 +136,7 @@ mod tests {
 
     fn keys(excerpt: &Excerpt) -> Vec<(StreamId, String)> {
         let text = |change: &Change| match change {
-            Change::Key(key) => String::from_utf8_lossy(key).into_owned(),
+            Change::Key(key, _) => String::from_utf8_lossy(key).into_owned(),
             other => format!("{other:?}"),
         };
         excerpt.changes.iter().map(|(id, change)| (*id, text(change))).collect()
@@ -136,28 +145,42 @@ mod tests {
     #[test]
     fn it_goes_on_behind_any_change() {
         let ring = ring();
-        let all = keys(&Excerpt::from_floor(&ring, StreamId::MAX, 100, &[]));
+        let all = keys(&Excerpt::from_floor(&ring, StreamId::MAX, 100, &Interest::ALL));
         let names: String = all.iter().map(|(_, name)| name.as_str()).collect();
         assert_eq!((names.as_str(), all[1].0, all[5].0), ("abcdef", id(11, 1), id(13, 2)));
         for (seen, (after, _)) in all.iter().enumerate() {
-            assert_eq!(keys(&Excerpt::after(&ring, *after, StreamId::MAX, 100, &[])), all[seen + 1..]);
+            assert_eq!(
+                keys(&Excerpt::after(&ring, *after, StreamId::MAX, 100, &Interest::ALL)),
+                all[seen + 1..]
+            );
         }
-        assert_eq!(keys(&Excerpt::after(&ring, id(10, u64::MAX), id(12, 0), 100, &[])), all[..3]);
-        assert_eq!(keys(&Excerpt::after(&ring, id(11, 0), StreamId::MAX, 2, &[])), all[1..3]);
+        assert_eq!(keys(&Excerpt::after(&ring, id(10, u64::MAX), id(12, 0), 100, &Interest::ALL)), all[..3]);
+        assert_eq!(keys(&Excerpt::after(&ring, id(11, 0), StreamId::MAX, 2, &Interest::ALL)), all[1..3]);
     }
 
     #[test]
     fn prefixes_leave_out_keys_and_keep_the_ids() {
-        let only =
-            |prefix: &[u8]| Excerpt::after(&ring(), id(10, u64::MAX), StreamId::MAX, 1, &[prefix.into()]);
+        let only = |prefix: &[u8]| {
+            let interest = Interest { database: None, prefixes: vec![prefix.into()] };
+            Excerpt::after(&ring(), id(10, u64::MAX), StreamId::MAX, 1, &interest)
+        };
         assert_eq!(keys(&only(b"e")), [(id(13, 1), "e".to_owned())]);
         assert_eq!((only(b"x").is_empty(), only(b"x").searched), (true, 13));
     }
 
     #[test]
+    fn it_is_complete_unless_it_is_cut_short_or_the_log_is_behind() {
+        let end = |index, count| {
+            let excerpt = Excerpt::after(&ring(), id(index, u64::MAX), StreamId::MAX, count, &Interest::ALL);
+            excerpt.is_complete.then_some(excerpt.searched)
+        };
+        assert_eq!([end(10, 7), end(13, 7), end(10, 5), end(14, 7)], [Some(13), Some(13), None, None]);
+    }
+
+    #[test]
     fn what_the_log_has_forgotten_is_everything() {
         let ring = ring();
-        let excerpt = Excerpt::after(&ring, id(3, 0), StreamId::MAX, 100, &[]);
+        let excerpt = Excerpt::after(&ring, id(3, 0), StreamId::MAX, 100, &Interest::ALL);
         assert_eq!(excerpt.changes[0], (id(10, u64::MAX), Change::All(Reason::Window)));
         assert_eq!(excerpt.changes.len(), 7);
     }

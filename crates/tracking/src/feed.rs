@@ -7,31 +7,16 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use indexmap::IndexMap;
 use slotcast_base::id::GroupId;
-use slotcast_wire::invalidation::{Reason, write_heartbeat, write_keys, write_slots};
+use slotcast_wire::invalidation::{Reason, write_heartbeat, write_slots};
 use slotcast_wire::position::Position;
 
+use crate::crowd::Listening;
 use crate::frames::{Encoded, Frames};
+use crate::gathered::{Gathered, Wishes};
+use crate::interest::Interest;
 use crate::ring::{Cursor, Next, Ring};
-use crate::segment::Touched;
 use crate::slots::Slots;
-
-/// Keys named in one frame, unless the subscriber says how many it holds: beyond it their slots are named.
-pub const MAX_KEYS: usize = 10_000;
-/// Bytes of them, likewise.
-const MAX_KEY_BYTES: usize = 4 << 20;
-
-/// What a subscriber wants to hear of.
-#[derive(Clone, Debug)]
-pub struct Wishes {
-    /// Keys that begin with one of these; none: all.
-    pub prefixes: Vec<Box<[u8]>>,
-    /// Keys of these slots.
-    pub slots: Slots,
-    /// Beyond so many changed keys their slots are named instead.
-    pub max_keys: usize,
-}
 
 /// Where a subscription of a shard begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -101,7 +86,7 @@ impl Start {
 impl Feed {
     /// Of no shard yet.
     pub fn new(wishes: Wishes) -> Self {
-        let is_for_all = wishes.prefixes.is_empty() && wishes.slots.is_all();
+        let is_for_all = wishes.interest == Interest::ALL && wishes.slots.is_all() && !wishes.has_reasons;
         Self { wishes, is_for_all, shards: BTreeMap::new() }
     }
 
@@ -157,6 +142,14 @@ impl Feed {
         })
     }
 
+    /// Passes over the changes that are known to be of no interest. A subscriber is not woken for those, and must neither search
+    /// them nor fall off the log's end with them.
+    pub fn skip_unwanted(&mut self, rings: &BTreeMap<GroupId, Arc<Ring>>, listening: &Listening) {
+        let cursors =
+            self.shards.iter_mut().filter_map(|(shard, told)| Some((&**rings.get(shard)?, &mut told.cursor)));
+        listening.skip_unwanted(cursors.filter(|(ring, cursor)| !ring.is_all_seen(cursor)));
+    }
+
     /// Appends what is new.
     pub fn pull(
         &mut self,
@@ -199,7 +192,7 @@ impl Feed {
                 continue;
             }
             if told.told < cursor.index {
-                told.write(*shard, &Keys::default(), out);
+                told.write(*shard, &Gathered::new(&self.wishes), out);
             }
             let to = Position { shard: shard.0, lineage: told.cursor.lineage, index: told.told };
             positions.push((to, *age));
@@ -226,71 +219,6 @@ fn write_departed(out: &mut Vec<u8>, to: Position, moved: Slots, territory: &dyn
     }
 }
 
-/// Each with its last change.
-type Keys = IndexMap<Box<[u8]>, Last, foldhash::fast::RandomState>;
-
-/// A key's last change.
-#[derive(Clone, Copy, Debug)]
-struct Last {
-    index: u64,
-    /// The same entry had changed it before: whoever wrote it there cannot know whether it was the last to do so.
-    again: bool,
-}
-
-/// What a pull has gathered of a shard: keys, and slots to be treated as changed.
-struct Gathered<'w> {
-    wishes: &'w Wishes,
-    keys: Keys,
-    bytes: usize,
-    slots: Option<Slots>,
-    flushed: bool,
-}
-
-impl Gathered<'_> {
-    fn add(&mut self, index: u64, touched: Touched<'_>) {
-        match touched {
-            Touched::All => {
-                self.flushed = true;
-                (self.slots, self.bytes) = (None, 0);
-                self.keys.clear();
-            }
-            Touched::Slot(slot) => self.add_slot(slot),
-            Touched::Key(slot, key) => self.add_key(index, slot, key),
-        }
-    }
-
-    fn add_slot(&mut self, slot: u16) {
-        if self.wishes.slots.contains(slot) {
-            self.slots.get_or_insert_default().insert(slot);
-        }
-    }
-
-    fn add_key(&mut self, index: u64, slot: u16, key: &[u8]) {
-        let wishes = self.wishes;
-        let wanted =
-            wishes.prefixes.is_empty() || wishes.prefixes.iter().any(|prefix| key.starts_with(prefix));
-        if !wanted || !wishes.slots.contains(slot) {
-            return;
-        }
-        if let Some(at) = self.keys.get_mut(key) {
-            *at = Last { index, again: at.index == index };
-            return;
-        }
-        if self.slots.as_ref().is_some_and(|slots| slots.contains(slot)) {
-            return;
-        }
-        if self.keys.len() >= wishes.max_keys || self.bytes + key.len() > MAX_KEY_BYTES {
-            for key in std::mem::take(&mut self.keys).into_keys() {
-                self.add_slot(slotcast_wire::slot::slot_of(&key));
-            }
-            self.bytes = 0;
-            return self.add_slot(slot);
-        }
-        self.bytes += key.len();
-        self.keys.insert(key.into(), Last { index, again: false });
-    }
-}
-
 impl Told {
     fn at(lineage: u64, index: u64) -> Self {
         Told { cursor: Cursor::at(lineage, index), told: index, acknowledged: index, slots: 0, moved: None }
@@ -304,7 +232,7 @@ impl Told {
         shared: Option<&Frames<Cursor>>,
         out: &mut Vec<u8>,
     ) {
-        let mut gathered = Gathered { wishes, keys: Keys::default(), bytes: 0, slots: None, flushed: false };
+        let mut gathered = Gathered::new(wishes);
         let end = ring.extent().head;
         // Never to stop within an entry: a key that it changed twice is to be named twice in one frame.
         while self.cursor.index < end || self.cursor.is_midway() {
@@ -315,7 +243,7 @@ impl Told {
                     return self.restart(shard, ring, Reason::Lineage, wishes, territory, out);
                 }
                 Next::Stretch(stretch) => {
-                    stretch.walk(&mut self.cursor, |index, touched| gathered.add(index, touched));
+                    stretch.walk(&mut self.cursor, |index, record| gathered.add(index, record));
                 }
             }
         }
@@ -330,13 +258,13 @@ impl Told {
         if let Some(slots) = &gathered.slots {
             // The interval is closed last: if the connection breaks in between, all of it is told again.
             write_slots(out, to, territory.slots(shard).1, &slots.ranges(), Reason::TooMany);
-            self.write(shard, &gathered.keys, out);
-        } else if !gathered.keys.is_empty() {
+            self.write(shard, &gathered, out);
+        } else if gathered.keys() > 0 {
             let (from, mark) = (self.told, out.len());
-            self.write(shard, &gathered.keys, out);
+            self.write(shard, &gathered, out);
             if let Some(frames) = shared {
                 let bytes = out.get(mark..).unwrap_or_default().to_vec();
-                let (keys, after) = (gathered.keys.len(), self.cursor.clone());
+                let (keys, after) = (gathered.keys(), self.cursor.clone());
                 let (lineage, to) = (after.lineage, after.index);
                 frames.leave(Encoded { lineage, from, to, keys, bytes, after });
             }
@@ -361,13 +289,9 @@ impl Told {
         self.slots = territory.changed(shard);
     }
 
-    fn write(&mut self, shard: GroupId, keys: &Keys, out: &mut Vec<u8>) {
+    fn write(&mut self, shard: GroupId, gathered: &Gathered<'_>, out: &mut Vec<u8>) {
         let to = Position { shard: shard.0, lineage: self.cursor.lineage, index: self.cursor.index };
-        let mut named: Vec<(&[u8], u64)> = Vec::with_capacity(keys.len());
-        for (key, Last { index, again }) in keys {
-            named.extend(std::iter::repeat_n((&**key, *index), 1 + usize::from(*again)));
-        }
-        write_keys(out, to, self.told, &named);
+        gathered.write_keys(out, self.told, to);
         self.told = to.index;
     }
 
@@ -412,6 +336,7 @@ mod tests {
     use slotcast_wire::slot::slot_of;
 
     use super::*;
+    use crate::segment::Touched;
 
     const SHARD: GroupId = GroupId(1);
 
@@ -447,7 +372,8 @@ mod tests {
             let ring = Ring::new(200_000);
             ring.restart(9, 100);
             let prefixes = prefixes.iter().map(|prefix| prefix.as_bytes().into()).collect();
-            let mut feed = Feed::new(Wishes { prefixes, slots: Slots::all(), max_keys });
+            let interest = Interest { database: None, prefixes };
+            let mut feed = Feed::new(Wishes { interest, max_keys, ..Wishes::default() });
             assert_eq!(feed.follow(SHARD, &ring, None).0, Start::Fresh);
             Scene { rings: BTreeMap::from([(SHARD, Arc::new(ring))]), feed, index: 100 }
         }

@@ -8,12 +8,16 @@
 //! A part of the slotcast server, without a stable API.
 
 pub mod backlog;
+pub mod crowd;
 pub mod excerpt;
 pub mod feed;
 pub mod filter;
 mod frames;
+pub mod gathered;
+pub mod interest;
 pub mod mirror;
 pub mod origin;
+pub mod pace;
 pub mod prefixes;
 pub mod ring;
 pub mod rings;

@@ -18,7 +18,7 @@ use tokio::time::Instant;
 
 use crate::origin::Origin;
 use crate::ring::{Cursor, Next, Ring};
-use crate::segment::Segment;
+use crate::segment::{Record, Segment};
 use crate::slots::Slots;
 
 /// A mirror that nobody has asked for ends after this. Subscribers ask with each heartbeat, a minute apart at most.
@@ -45,8 +45,9 @@ pub struct Delta {
 }
 
 impl Delta {
-    /// What follows a position in `ring`; if that cannot be told, the beginning of a new mirror.
-    pub fn after(ring: &Ring, (lineage, index): (u64, u64)) -> Delta {
+    /// What follows a position in `ring`; if that cannot be told, the beginning of a new mirror. A node of an earlier release
+    /// cannot read details.
+    pub fn after(ring: &Ring, (lineage, index): (u64, u64), has_details: bool) -> Delta {
         let extent = ring.extent();
         let goes_on = lineage == extent.lineage && index >= extent.floor;
         let mut from = if goes_on { index } else { ring.floor_within(HISTORY_BYTES) };
@@ -54,7 +55,10 @@ impl Delta {
         while cursor.index < extent.head && (cursor.index == from || records.len() < DELTA_BYTES) {
             match ring.next(&cursor) {
                 Next::Stretch(stretch) if records.len() < MAX_DELTA_BYTES => {
-                    stretch.walk(&mut cursor, |index, touched| records.push(index, touched));
+                    stretch.walk(&mut cursor, |index, record| {
+                        records
+                            .push(index, Record { detail: record.detail.filter(|_| has_details), ..record });
+                    });
                 }
                 _ => (from, cursor.index, records) = (extent.head, extent.head, Segment::new(extent.head)),
             }
@@ -130,10 +134,10 @@ impl Mirror {
             self.ring.note_moved(delta.moved.0, &delta.moved.1);
         }
         let mut mark = delta.records.start();
-        while let Some((index, touched, next)) =
+        while let Some((index, record, next)) =
             delta.records.next(mark).filter(|(index, ..)| *index <= delta.to)
         {
-            self.ring.note(index, std::iter::once(touched));
+            self.ring.note(index, std::iter::once(record));
             mark = next;
         }
         for origin in &delta.origins {
@@ -212,8 +216,9 @@ mod tests {
     use slotcast_base::id::StreamId;
 
     use super::*;
-    use crate::excerpt::Excerpt;
-    use crate::segment::Touched;
+    use crate::excerpt::{Change, Excerpt};
+    use crate::interest::Interest;
+    use crate::segment::{Detail, Touched, Why};
 
     const ROOM: usize = 64 << 20;
 
@@ -230,7 +235,7 @@ mod tests {
 
     fn sent(ring: &Ring, position: (u64, u64)) -> Delta {
         let mut bytes = Vec::new();
-        Delta::after(ring, position).put(&mut bytes);
+        Delta::after(ring, position, true).put(&mut bytes);
         Delta::read(&bytes).unwrap()
     }
 
@@ -246,7 +251,8 @@ mod tests {
             assert!(mirror.is_continued_by(&delta) && mirror.append(&delta, None));
             deltas += 1;
         }
-        let changes = |ring: &Ring| Excerpt::from_floor(ring, StreamId::MAX, usize::MAX, &[]).changes;
+        let changes =
+            |ring: &Ring| Excerpt::from_floor(ring, StreamId::MAX, usize::MAX, &Interest::ALL).changes;
         assert!(deltas > 1 && changes(&mirror.ring) == changes(&ring));
         assert_eq!(mirror.ring.moved_since(1).unwrap().ranges(), [(5, 6), (900, 900)]);
     }
@@ -263,6 +269,21 @@ mod tests {
         assert!(!is_continued(), "the source has forgotten it");
         ring.restart(8, 1);
         assert!(!is_continued(), "the lineage is another");
+    }
+
+    #[test]
+    fn details_go_only_to_a_node_that_can_read_them() {
+        let ring = source(&[]);
+        let detail = Some(Detail { database: 2, why: Why::Evicted });
+        ring.note(1, [Record { touched: Touched::Key(3, b"k"), detail }].into_iter());
+        ring.publish(1);
+        // As format 7 has it.
+        assert_eq!(Delta::after(&ring, (7, 0), false).records.as_bytes(), b"\x01\x04\x03\x00k");
+        let delta = sent(&ring, (7, 0));
+        let mirror = Mirror::before(&delta, ROOM);
+        mirror.append(&delta, None);
+        let changes = Excerpt::from_floor(&mirror.ring, StreamId::MAX, 9, &Interest::ALL).changes;
+        assert_eq!((&changes[0].1, mirror.ring.evicted()), (&Change::Key(b"k"[..].into(), detail), 1));
     }
 
     #[test]

@@ -15,7 +15,7 @@ use slotcast_base::time::Millis;
 
 use crate::frames::Frames;
 use crate::origin::{Cause, Origin};
-use crate::segment::{Mark, Segment, Touched};
+use crate::segment::{Mark, Record, Segment, Touched, Why};
 use crate::slots::Slots;
 
 /// A segment's greatest size: what an idle reader holds on to, and the grain in which the past is forgotten. With one byte more,
@@ -23,6 +23,8 @@ use crate::slots::Slots;
 const SEGMENT_BYTES: usize = 64 << 10;
 /// A longer key is noted as a change of its whole slot, so that no single record outgrows a segment.
 const MAX_KEY: usize = 16 << 10;
+/// A reader that has no place in the open segment yet begins at most about so many bytes before its index.
+const SIGNPOST_BYTES: usize = 1 << 10;
 /// Origins that are kept. A mirror that is further behind does not learn the causes of the oldest changes.
 const MAX_ORIGINS: usize = 4096;
 
@@ -32,7 +34,7 @@ static NEXT_ID: AtomicU64 = AtomicU64::new(0);
 /// See the module's documentation.
 #[derive(Debug)]
 pub struct Ring {
-    id: u64,
+    pub(crate) id: u64,
     state: Mutex<State>,
     /// The state's, for readers who only ask whether there is anything new: whoever is woken looks at all rings.
     lineage: AtomicU64,
@@ -54,6 +56,8 @@ struct State {
     /// Number of the first of them; they are numbered through.
     first: u64,
     open: Segment,
+    /// Places in it, [`SIGNPOST_BYTES`] apart.
+    signposts: Vec<Mark>,
     /// When its first record came.
     opened: Millis,
     /// Bytes in all segments.
@@ -65,6 +69,8 @@ struct State {
     moved: Option<(u64, Slots)>,
     /// The changes that are noted of the last entry with any.
     count: u64,
+    /// Evictions noted so far.
+    evicted: u64,
     /// In the order of their changes.
     origins: VecDeque<Origin>,
 }
@@ -163,11 +169,13 @@ impl Ring {
             closed: VecDeque::new(),
             first: 0,
             open: Segment::new(0),
+            signposts: Vec::new(),
             opened: 0,
             bytes: 0,
             now: 0,
             moved: None,
             count: 0,
+            evicted: 0,
             origins: VecDeque::new(),
         };
         let id = NEXT_ID.fetch_add(1, Ordering::Relaxed);
@@ -182,7 +190,7 @@ impl Ring {
     }
 
     /// Notes what the entry at `index` changed.
-    pub fn note<'a>(&self, index: u64, touched: impl Iterator<Item = Touched<'a>>) {
+    pub fn note<'a>(&self, index: u64, records: impl Iterator<Item = impl Into<Record<'a>>>) {
         #[cfg(feature = "broken")]
         if index.is_multiple_of(100)
             && slotcast_base::broken::breaks(slotcast_base::broken::Rule::ChangeLeftOut)
@@ -190,12 +198,14 @@ impl Ring {
             return;
         }
         let mut state = self.state.lock();
-        for touched in touched {
-            let touched = match touched {
-                Touched::Key(slot, key) if key.len() > MAX_KEY => Touched::Slot(slot),
-                touched => touched,
-            };
-            state.push(index, touched);
+        for record in records {
+            let mut record = record.into();
+            if let Touched::Key(slot, key) = record.touched
+                && key.len() > MAX_KEY
+            {
+                record.touched = Touched::Slot(slot);
+            }
+            state.push(index, record);
         }
         state.shrink(self.limit.load(Ordering::Relaxed));
     }
@@ -204,6 +214,11 @@ impl Ring {
     pub fn count_of(&self, index: u64) -> u64 {
         let state = self.state.lock();
         if state.open.last() == index { state.count } else { 0 }
+    }
+
+    /// How many evictions it has noted. Caches report their hits faster while this rises.
+    pub fn evicted(&self) -> u64 {
+        self.state.lock().evicted
     }
 
     /// Notes the cause of changes that follow those of the last origin.
@@ -234,11 +249,11 @@ impl Ring {
         let mut last = (cursor.index, 0);
         while cursor.index < head {
             let Next::Stretch(stretch) = self.next(cursor) else { return false };
-            stretch.walk(cursor, |index, touched| {
+            stretch.walk(cursor, |index, record| {
                 last = (index, if last.0 == index { last.1 + 1 } else { 0 });
                 while origins.next_if(|origin| (origin.index, origin.changes.end) <= last).is_some() {}
                 let origin = origins.peek().filter(|origin| (origin.index, origin.changes.start) <= last);
-                f(index, touched, origin.map(|origin| origin.cause));
+                f(index, record.touched, origin.map(|origin| origin.cause));
             });
         }
         cursor.lineage == lineage
@@ -272,6 +287,7 @@ impl Ring {
         state.first += state.closed.len() as u64 + 1;
         state.closed.clear();
         state.open = Segment::new(index);
+        state.signposts.clear();
         state.bytes = 0;
         state.count = 0;
         state.origins.clear();
@@ -299,18 +315,20 @@ impl Ring {
             && !cursor.midway
     }
 
-    /// Tells the time, and forgets what is older than `age` (ms) or beyond `limit` bytes.
-    pub fn retire(&self, now: Millis, age: Millis, limit: usize) {
+    /// Tells the time, and forgets what is older than `age` (ms) or beyond `limit` bytes. Returns whether its age has closed a segment.
+    pub fn retire(&self, now: Millis, age: Millis, limit: usize) -> bool {
         self.limit.store(limit, Ordering::Relaxed);
         let mut state = self.state.lock();
         state.now = now;
-        if now.saturating_sub(state.opened) >= age {
+        let is_closing = now.saturating_sub(state.opened) >= age && !state.open.is_empty();
+        if is_closing {
             state.close();
         }
         while state.closed.front().is_some_and(|closed| now.saturating_sub(closed.at) >= age) {
             state.forget_first();
         }
         state.shrink(limit);
+        is_closing
     }
 
     /// Its bounds.
@@ -371,7 +389,7 @@ impl Ring {
                 origin: place(number, segment.start()),
             },
             None => {
-                let mark = mark.unwrap_or(state.open.start());
+                let mark = mark.unwrap_or_else(|| state.signpost_before(cursor.index));
                 let segment = Arc::new(state.open.tail(mark));
                 let (start, after) = (segment.start(), place(number, state.open.end()));
                 Stretch {
@@ -390,9 +408,9 @@ impl Ring {
 
 impl Stretch {
     /// Shows every change after the cursor, with its index, and moves the cursor behind them.
-    pub fn walk(self, cursor: &mut Cursor, mut f: impl FnMut(u64, Touched<'_>)) {
+    pub fn walk(self, cursor: &mut Cursor, mut f: impl FnMut(u64, Record<'_>)) {
         let mut mark = self.mark;
-        while let Some((index, touched, next)) = self.segment.next(mark) {
+        while let Some((index, record, next)) = self.segment.next(mark) {
             if index > self.head {
                 // The rest is not whole yet: to be read again from here, when it is.
                 cursor.index = cursor.index.max(self.upto);
@@ -401,7 +419,7 @@ impl Stretch {
                 return;
             }
             if index > cursor.index {
-                f(index, touched);
+                f(index, record);
             }
             mark = next;
         }
@@ -411,19 +429,29 @@ impl Stretch {
 }
 
 impl State {
-    fn push(&mut self, index: u64, touched: Touched<'_>) {
+    fn push(&mut self, index: u64, record: Record<'_>) {
+        self.evicted += u64::from(record.is(Why::Evicted));
         self.count = if self.open.last() == index { self.count + 1 } else { 1 };
-        if self.open.len() + touched.most_bytes() > SEGMENT_BYTES {
+        if self.open.len() + record.most_bytes() > SEGMENT_BYTES {
             self.close();
             // The next one will probably fill up too.
-            self.open.reserve(SEGMENT_BYTES.max(touched.most_bytes()));
+            self.open.reserve(SEGMENT_BYTES.max(record.most_bytes()));
         }
         if self.open.is_empty() {
             self.opened = self.now;
         }
         let before = self.open.len();
-        self.open.push(index, touched);
+        self.open.push(index, record);
         self.bytes += self.open.len() - before;
+        if before / SIGNPOST_BYTES != self.open.len() / SIGNPOST_BYTES {
+            self.signposts.push(self.open.end());
+        }
+    }
+
+    /// A place in the open segment before which no change is later than `index`.
+    fn signpost_before(&self, index: u64) -> Mark {
+        let last = self.signposts.iter().rfind(|mark| mark.index() <= index);
+        last.copied().unwrap_or(self.open.start())
     }
 
     fn close(&mut self) {
@@ -431,6 +459,7 @@ impl State {
             let next = Segment::new(self.open.last());
             let segment = Arc::new(std::mem::replace(&mut self.open, next).closed());
             self.closed.push_back(Closed { segment, at: self.now });
+            self.signposts.clear();
         }
     }
 
@@ -468,7 +497,7 @@ mod tests {
             match ring.next(cursor) {
                 Next::Nothing => return Some(all),
                 Next::Forgotten | Next::OtherLineage => return None,
-                Next::Stretch(stretch) => stretch.walk(cursor, |index, touched| match touched {
+                Next::Stretch(stretch) => stretch.walk(cursor, |index, record| match record.touched {
                     Touched::Key(_, key) => all.push((index, key.to_vec())),
                     Touched::Slot(slot) => all.push((index, format!("slot {slot}").into_bytes())),
                     Touched::All => all.push((index, b"all".to_vec())),

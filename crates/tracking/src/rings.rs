@@ -1,66 +1,19 @@
 //! A node's invalidation logs, one a shard, and who waits for news of them.
 //!
-//! Wherever the stream is read from, it is pulled: news only wakes a reader, once, until it has looked again. With many
-//! readers even that would take each write too long, so a task wakes them, once for many writes ([`Rings::wake_many`]).
+//! Wherever the stream is read from, it is pulled: news only [wakes](crate::crowd) a reader.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use arc_swap::{ArcSwap, Guard};
-use parking_lot::RwLock;
 use slotcast_base::id::GroupId;
 use slotcast_base::time::Millis;
-use tokio::sync::Notify;
 
+use crate::crowd::{Crowd, Listening, Wake};
+use crate::interest::Interest;
 use crate::mirror::{MirrorMap, Mirrors};
 use crate::ring::Ring;
-
-/// Readers that a write wakes by itself; more are woken by a task.
-const FEW: usize = 8;
-
-/// What news wakes.
-pub trait Wake: Send + Sync {
-    /// Called from any thread; must be short.
-    fn wake(&self);
-}
-
-/// Somebody who reads rings.
-pub struct Reader {
-    wake: Arc<dyn Wake>,
-    woken: AtomicBool,
-}
-
-/// All readers.
-#[derive(Default)]
-struct Crowd {
-    readers: RwLock<Vec<Arc<Reader>>>,
-    /// How many they are.
-    count: AtomicUsize,
-    news: Notify,
-    /// A task wakes them.
-    is_served: AtomicBool,
-}
-
-impl Crowd {
-    fn change(&self, change: impl FnOnce(&mut Vec<Arc<Reader>>)) {
-        let mut readers = self.readers.write();
-        change(&mut readers);
-        self.count.store(readers.len(), Ordering::SeqCst);
-    }
-
-    fn notify(&self) {
-        match self.count.load(Ordering::SeqCst) {
-            0 => {}
-            FEW.. if self.is_served.load(Ordering::SeqCst) => self.news.notify_one(),
-            _ => self.notify_each(),
-        }
-    }
-
-    fn notify_each(&self) {
-        self.readers.read().iter().for_each(|reader| reader.notify());
-    }
-}
 
 /// See the module's documentation.
 #[derive(Default)]
@@ -71,52 +24,6 @@ pub struct Rings {
     wanted: AtomicBool,
     /// The logs of other nodes' replicas.
     pub mirrors: Mirrors,
-}
-
-impl Reader {
-    /// To be called before looking at the rings: news after this wakes again. Whether there was any before.
-    pub fn looks(&self) -> bool {
-        self.woken.swap(false, Ordering::SeqCst)
-    }
-
-    /// Whether there has been news since it looked.
-    pub fn is_woken(&self) -> bool {
-        self.woken.load(Ordering::SeqCst)
-    }
-
-    fn notify(&self) {
-        if !self.woken.swap(true, Ordering::SeqCst) {
-            self.wake.wake();
-        }
-    }
-}
-
-/// Somebody who is woken by news until this is dropped.
-pub struct Listening {
-    crowd: Arc<Crowd>,
-    reader: Arc<Reader>,
-}
-
-impl Listening {
-    /// From now on.
-    pub fn join(rings: Arc<Rings>, wake: Arc<dyn Wake>) -> Self {
-        rings.want();
-        let reader = Arc::new(Reader { wake, woken: AtomicBool::new(false) });
-        let crowd = rings.crowd.clone();
-        crowd.change(|readers| readers.push(reader.clone()));
-        Self { crowd, reader }
-    }
-
-    /// See [`Reader`].
-    pub fn reader(&self) -> &Arc<Reader> {
-        &self.reader
-    }
-}
-
-impl Drop for Listening {
-    fn drop(&mut self) {
-        self.crowd.change(|readers| readers.retain(|other| !Arc::ptr_eq(other, &self.reader)));
-    }
 }
 
 impl Rings {
@@ -188,24 +95,41 @@ impl Rings {
         self.wanted.load(Ordering::SeqCst)
     }
 
-    /// There is news.
+    /// Has `wake` called for news of this interest, from now on.
+    pub fn listen(&self, interest: Interest, wake: Arc<dyn Wake>) -> Listening {
+        self.want();
+        self.crowd.join(interest, wake)
+    }
+
+    /// A log has new changes.
     pub fn notify(&self) {
         self.crowd.notify();
     }
 
+    /// Something concerns every reader, as when a log begins, ends or starts again.
+    pub fn notify_all(&self) {
+        self.crowd.notify_all();
+    }
+
     /// Wakes the readers when they are many, for ever.
     pub async fn wake_many(&self) {
-        let crowd = &self.crowd;
-        crowd.is_served.store(true, Ordering::SeqCst);
         loop {
-            crowd.news.notified().await;
-            crowd.notify_each();
+            self.crowd.await_news().await;
+            let replicas = self.all();
+            let mirrors = self.mirrors.all();
+            self.crowd.sift(replicas.values().chain(mirrors.values().map(|mirror| &mirror.ring)));
         }
     }
 
     /// See [`Ring::retire`].
     pub fn retire(&self, now: Millis, age: Millis, limit: usize) {
-        self.rings.load().values().for_each(|ring| ring.retire(now, age, limit));
-        self.mirrors.all().values().for_each(|mirror| mirror.ring.retire(now, age, limit));
+        let mut has_closed = false;
+        for ring in self.all().values().chain(self.mirrors.all().values().map(|mirror| &mirror.ring)) {
+            has_closed |= ring.retire(now, age, limit);
+        }
+        // A reader that has slept through the segment must pass it before it is forgotten.
+        if has_closed {
+            self.notify_all();
+        }
     }
 }

@@ -1,10 +1,11 @@
 //! A stretch of the invalidation log, as bytes.
 //!
 //! ```text
-//! record = index - the previous record's (varint) | length * 4 + kind (varint) | slot u16 | key
+//! record = index - the previous record's (varint) | [detail] | length * 4 + kind (varint) | slot u16 | key
+//! detail = (database * 4 + why) * 4 + 3 (varint)
 //! ```
-//! Ten bytes a change and the key; written by the machine, read by every subscriber. Mirrors get these bytes from other
-//! nodes, so the format is part of the bus's; reading past the end is impossible.
+//! A few bytes a change and the key; written by the machine, read by every subscriber. Mirrors get these bytes from other
+//! nodes, so the format is part of the bus's; reading past the end is impossible. Before version 8 no record has a detail.
 
 /// What changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -17,21 +18,87 @@ pub enum Touched<'a> {
     All,
 }
 
-impl Touched<'_> {
-    /// The most that its record takes.
+/// Why a key changed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Why {
+    /// Its value or its deadline was set.
+    Written,
+    /// A command removed it, or would have if it had existed.
+    Deleted,
+    /// Its time had come.
+    Expired,
+    /// Memory was short.
+    Evicted,
+}
+
+/// Where and why something changed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Detail {
+    /// The database's number.
+    pub database: u32,
+    /// Only of interest for a key.
+    pub why: Why,
+}
+
+/// One change in a log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Record<'a> {
+    /// What changed.
+    pub touched: Touched<'a>,
+    /// None in a mirror of an earlier release's log. The change may then be of any database.
+    pub detail: Option<Detail>,
+}
+
+impl Detail {
+    /// The database and the reason as clients get them.
+    pub fn shown(detail: Option<Detail>) -> (i64, &'static str) {
+        let Some(Detail { database, why }) = detail else { return (-1, "unknown") };
+        let reason = match why {
+            Why::Written => "written",
+            Why::Deleted => "deleted",
+            Why::Expired => "expired",
+            Why::Evicted => "evicted",
+        };
+        (database.into(), reason)
+    }
+
+    fn code(self) -> u64 {
+        u64::from(self.database) << 2 | self.why as u64
+    }
+
+    fn of_code(code: u64) -> Detail {
+        let why = [Why::Written, Why::Deleted, Why::Expired, Why::Evicted][code as usize & 3];
+        Detail { database: (code >> 2) as u32, why }
+    }
+}
+
+impl<'a> From<Touched<'a>> for Record<'a> {
+    fn from(touched: Touched<'a>) -> Self {
+        Record { touched, detail: None }
+    }
+}
+
+impl Record<'_> {
+    /// Whether it is known to have this reason.
+    pub fn is(self, why: Why) -> bool {
+        self.detail.is_some_and(|detail| detail.why == why)
+    }
+
+    /// The most that it takes.
     pub(crate) fn most_bytes(self) -> usize {
-        match self {
-            Self::Key(_, key) => MAX_HEADER + key.len(),
-            Self::Slot(_) | Self::All => MAX_HEADER,
+        match self.touched {
+            Touched::Key(_, key) => MAX_HEADER + key.len(),
+            Touched::Slot(_) | Touched::All => MAX_HEADER,
         }
     }
 }
 
-/// Two varints and a slot.
-const MAX_HEADER: usize = 22;
+/// Three varints and a slot.
+const MAX_HEADER: usize = 28;
 const KEY: u64 = 0;
 const SLOT: u64 = 1;
 const ALL: u64 = 2;
+const DETAIL: u64 = 3;
 
 /// Consecutive records.
 #[derive(Clone, Debug)]
@@ -52,6 +119,11 @@ pub struct Mark {
 }
 
 impl Mark {
+    /// The index of the record before it.
+    pub fn index(self) -> u64 {
+        self.index
+    }
+
     /// The same place, counted from where `origin` is counted from, in a segment that begins at `origin`.
     pub fn behind(self, origin: Mark) -> Mark {
         Mark { offset: origin.offset + self.offset, ..self }
@@ -100,13 +172,16 @@ impl Segment {
     }
 
     /// Appends a change made by the entry at `index`, which is not less than the last one's.
-    pub fn push(&mut self, index: u64, touched: Touched<'_>) {
-        let (kind, slot, key): (u64, u16, &[u8]) = match touched {
+    pub fn push(&mut self, index: u64, record: Record<'_>) {
+        let (kind, slot, key): (u64, u16, &[u8]) = match record.touched {
             Touched::Key(slot, key) => (KEY, slot, key),
             Touched::Slot(slot) => (SLOT, slot, b""),
             Touched::All => (ALL, 0, b""),
         };
         put_varint(&mut self.bytes, index.saturating_sub(self.last));
+        if let Some(detail) = record.detail {
+            put_varint(&mut self.bytes, detail.code() << 2 | DETAIL);
+        }
         put_varint(&mut self.bytes, (key.len() as u64) << 2 | kind);
         self.bytes.extend_from_slice(&slot.to_le_bytes());
         self.bytes.extend_from_slice(key);
@@ -131,10 +206,15 @@ impl Segment {
     }
 
     /// The record after `mark`: its index, what changed, and the place behind it.
-    pub fn next(&self, mark: Mark) -> Option<(u64, Touched<'_>, Mark)> {
+    pub fn next(&self, mark: Mark) -> Option<(u64, Record<'_>, Mark)> {
         let mut rest = self.bytes.get(mark.offset..)?;
         let index = mark.index.saturating_add(read_varint(&mut rest)?);
-        let tag = read_varint(&mut rest)?;
+        let mut tag = read_varint(&mut rest)?;
+        let mut detail = None;
+        if tag & 3 == DETAIL {
+            detail = Some(Detail::of_code(tag >> 2));
+            tag = read_varint(&mut rest)?;
+        }
         let (slot, rest) = rest.split_first_chunk()?;
         let (key, rest) = rest.split_at_checked((tag >> 2) as usize)?;
         let slot = u16::from_le_bytes(*slot);
@@ -143,7 +223,7 @@ impl Segment {
             SLOT => Touched::Slot(slot),
             _ => Touched::All,
         };
-        Some((index, touched, Mark { offset: self.bytes.len() - rest.len(), index }))
+        Some((index, Record { touched, detail }, Mark { offset: self.bytes.len() - rest.len(), index }))
     }
 }
 
@@ -174,7 +254,7 @@ mod tests {
 
     use super::*;
 
-    fn records(segment: &Segment, mut mark: Mark) -> Vec<(u64, Touched<'_>)> {
+    fn records(segment: &Segment, mut mark: Mark) -> Vec<(u64, Record<'_>)> {
         let mut records = Vec::new();
         while let Some((index, touched, next)) = segment.next(mark) {
             records.push((index, touched));
@@ -187,11 +267,14 @@ mod tests {
     #[test]
     fn records_come_back_from_any_place_between_them() {
         let long = vec![7; 5000];
+        let detailed = |touched, database, why| Record { touched, detail: Some(Detail { database, why }) };
         let all = [
-            (10, Touched::Key(3, b"a")),
-            (10, Touched::Slot(16383)),
-            (400, Touched::Key(9, &long)),
-            (1 << 50, Touched::All),
+            (10, Touched::Key(3, b"a").into()),
+            (10, detailed(Touched::Key(3, b"a"), 0, Why::Expired)),
+            (10, Touched::Slot(16383).into()),
+            (400, detailed(Touched::Key(9, &long), u32::MAX, Why::Evicted)),
+            (400, detailed(Touched::All, 15, Why::Deleted)),
+            (1 << 50, Touched::All.into()),
         ];
         let mut segment = Segment::new(10);
         let mut marks = vec![segment.start()];

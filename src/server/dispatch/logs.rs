@@ -1,6 +1,7 @@
 //! Requests that read invalidation logs: their mirrors at the standalone port, and their place in a transaction.
 
 use slotcast_base::id::GroupId;
+use slotcast_session::commands::log_stream::database_of;
 use slotcast_session::entry::Entry;
 use slotcast_session::state::reading::PinnedLog;
 use slotcast_session::state::transaction::Queued;
@@ -39,7 +40,7 @@ pub(super) fn pin_behind(pinned: &mut PinnedLog) {
 }
 
 /// Asks for the mirrors that a session command of the standalone port needs. Returns a step if the command has to wait for one.
-pub(super) fn want_logs(turn: &Turn<'_>, entry: &Entry, args: Args<'_>) -> Option<Step> {
+pub(super) fn want_logs(turn: &Turn<'_>, selected: u32, entry: &Entry, args: Args<'_>) -> Option<Step> {
     if matches!(entry.name, "invalidations|subscribe" | "invalidations|status") {
         // These report each shard by itself, so one that is down must not hold them up.
         want_all_mirrors(turn.server);
@@ -50,9 +51,10 @@ pub(super) fn want_logs(turn: &Turn<'_>, entry: &Entry, args: Args<'_>) -> Optio
     if is_broadcast && are_mirrors_starting(turn.server) {
         return Some(Step::Retry(Obstacle::Mirrors));
     }
-    let slots = &turn.view.as_ref().filter(|_| reads_log(entry))?.topology.slots;
+    let topology = &turn.view.as_ref().filter(|_| reads_log(entry))?.topology;
+    let database = database_of(args, selected);
     let names = args.iter().filter(|word| word.starts_with(LOG_PREFIX));
-    let mut shards = names.filter_map(|name| slots.owner(slot_of(name)));
+    let mut shards = names.filter_map(|name| topology.owner(database, slot_of(name)));
     let missing = shards
         .find(|shard| want_mirror(turn.server, *shard) && turn.server.context.log(*shard, true).is_none());
     missing.map(|shard| Step::Retry(Obstacle::Mirror(shard)))

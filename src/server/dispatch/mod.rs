@@ -214,7 +214,7 @@ impl<'a> Dispatch<'a> {
         }
         if entry.session.is_some()
             && turn.is_standalone()
-            && let Some(step) = want_logs(turn, entry, args)
+            && let Some(step) = want_logs(turn, client.session.database, entry, args)
         {
             return step;
         }

@@ -10,9 +10,7 @@ use std::future::Future;
 use std::pin::Pin;
 use std::task::Context as TaskContext;
 
-use slotcast_base::id::GroupId;
 use slotcast_session::state::following::{Following, ShardSlots};
-use slotcast_shard::Shard;
 use tokio::time::{Instant, Sleep, sleep_until};
 
 use crate::server::Server;
@@ -21,11 +19,7 @@ use crate::server::push::mirrored::want_all_mirrors;
 /// When a connection's stream is to be looked at next.
 pub struct Feeding {
     heartbeat: Instant,
-    /// Changes are gathered until then.
-    pull: Instant,
-    /// There is something to gather.
-    news: bool,
-    /// The next of them that matters.
+    /// The heartbeat, or the end of the wait for changes that are gathered.
     due: Instant,
     timer: Pin<Box<Sleep>>,
     /// What the timer is set to.
@@ -36,14 +30,7 @@ impl Default for Feeding {
     /// Due at once.
     fn default() -> Self {
         let now = Instant::now();
-        Self {
-            heartbeat: now,
-            pull: now,
-            news: false,
-            due: now,
-            timer: Box::pin(sleep_until(now)),
-            set: None,
-        }
+        Self { heartbeat: now, due: now, timer: Box::pin(sleep_until(now)), set: None }
     }
 }
 
@@ -63,17 +50,19 @@ impl Feeding {
     ) {
         loop {
             let now = Instant::now();
-            self.news |= following.listening.reader().looks();
+            if std::mem::take(&mut following.is_heartbeat_wanted) {
+                self.heartbeat = now;
+            }
             // Either is a reason to look: a heartbeat that is due must not wait, and be asked for again and again, until
             // changes have been gathered for long enough.
-            if now >= self.pull.min(self.heartbeat) {
-                (self.pull, self.news) = (now + following.max_delay, false);
+            if now >= self.heartbeat || following.pace.delay(now).is_zero() {
+                following.listening.reader().looks();
                 self.feed(following, server, now, out);
             }
-            self.due = match self.news {
-                true => self.heartbeat.min(self.pull),
-                false => self.heartbeat,
-            };
+            // While changes are gathered the reader stays woken, so further ones do not wake this task.
+            let delay = following.pace.delay(now);
+            let is_gathering = !delay.is_zero() && following.listening.reader().is_woken();
+            self.due = if is_gathering { self.heartbeat.min(now + delay) } else { self.heartbeat };
             // Most pushes come between two heartbeats, for which the timer is set already.
             if self.set == Some(self.due) && !self.timer.is_elapsed() {
                 return;
@@ -87,37 +76,32 @@ impl Feeding {
     }
 
     fn feed(&mut self, following: &mut Following, server: &Server, now: Instant, out: &mut Vec<u8>) {
-        let (rings, slots) = (&server.context.rings, ShardSlots(server.context.view()));
-        // Looked up once: a shard's age has to be that of the ring that is read.
-        let mirrors = following.is_standalone.then(|| rings.mirrors.all());
-        let rings = mirrors.as_ref().map_or_else(|| rings.all(), |mirrors| rings.with(mirrors));
-        if now < self.heartbeat {
-            return following.feed.pull(&rings, &slots, out);
+        let context = &server.context;
+        let database = following.feed.wishes().interest.database.unwrap_or(0);
+        let slots = ShardSlots { view: context.view(), database };
+        let rings = context.rings.at_port(following.is_standalone);
+        let ages = (now >= self.heartbeat).then(|| {
+            let age = |shard, ring| {
+                Some(now.saturating_duration_since(context.confirmed_at(shard, ring)?).as_millis() as u64)
+            };
+            let wanted = rings.iter().filter(|(shard, _)| slots.includes(**shard));
+            BTreeMap::from_iter(wanted.filter_map(|(shard, ring)| Some((*shard, age(*shard, ring)?))))
+        });
+        for shard in ages.iter().flat_map(BTreeMap::keys) {
+            following.feed.expect(*shard, None);
         }
-        self.heartbeat = now + following.heartbeat;
-        let mut ages = ages(server, now);
-        if let Some(mirrors) = mirrors {
-            want_all_mirrors(server);
-            for (shard, mirror) in mirrors.iter() {
-                ages.remove(shard);
-                ages.extend(mirror.as_of(now).map(|as_of| (*shard, (now - as_of).as_millis() as u64)));
+        let length = out.len();
+        following.feed.skip_unwanted(&rings, &following.listening);
+        following.feed.pull(&rings, &slots, out);
+        if out.len() > length {
+            following.pace.note_push(now);
+        }
+        if let Some(ages) = ages {
+            self.heartbeat = now + following.heartbeat;
+            following.feed.heartbeat(&rings, &ages, out);
+            if following.is_standalone {
+                want_all_mirrors(server);
             }
         }
-        ages.keys().for_each(|shard| following.feed.expect(*shard, None));
-        following.feed.pull(&rings, &slots, out);
-        following.feed.heartbeat(&rings, &ages, out);
     }
-}
-
-/// How many ms ago a quorum stood behind each copy here.
-fn ages(server: &Server, now: Instant) -> BTreeMap<GroupId, u64> {
-    let shards = server.shards.load();
-    let age = |shard: &Shard| match shard.proposer() {
-        Some(proposer) => {
-            let since = proposer.group().as_of()?;
-            Some(now.saturating_duration_since(since).as_millis() as u64)
-        }
-        None => server.context.cluster.is_none().then_some(0),
-    };
-    shards.iter().filter_map(|(id, shard)| Some((*id, age(shard)?))).collect()
 }

@@ -19,7 +19,7 @@ use slotcast_shard::observer::Observer;
 use slotcast_tracking::origin::{Cause, Origin};
 use slotcast_tracking::ring::Ring;
 use slotcast_tracking::rings::Rings;
-use slotcast_tracking::segment::Touched;
+use slotcast_tracking::segment::{Detail, Record, Touched, Why};
 use slotcast_tracking::slots::Slots;
 use slotcast_wire::position::Position;
 
@@ -78,9 +78,9 @@ impl Audience for Observed {
 }
 
 impl Observer for Observed {
-    fn observe(&self, index: u64, author: Option<u64>, effects: &[Effect]) {
+    fn observe(&self, index: u64, database: u32, author: Option<u64>, effects: &[Effect]) {
         if self.keeps_log() {
-            self.ring.note(index, effects.iter().map(touched));
+            self.ring.note(index, effects.iter().map(|effect| record(database, effect)));
         }
         self.invalidation.observe(self.shard, author, effects);
     }
@@ -90,7 +90,9 @@ impl Observer for Observed {
         if self.keeps_log() {
             self.ring.note_moved(index, slots);
             let first = self.count_of(index);
-            self.ring.note(index, slots.iter().map(Touched::Slot));
+            // Only the slots of database 0 move.
+            let detail = Some(Detail { database: 0, why: Why::Written });
+            self.ring.note(index, slots.iter().map(|slot| Record { touched: Touched::Slot(slot), detail }));
             self.caused(index, first, Cause::Move);
         }
     }
@@ -141,7 +143,7 @@ impl Observer for Observed {
 
     fn replaced(&self, lineage: u64, index: u64) {
         self.source.forget_replica(&*self.invalidation, || self.ring.restart(lineage, index));
-        self.rings.notify();
+        self.rings.notify_all();
     }
 
     fn skipped(&self) {
@@ -172,9 +174,16 @@ pub fn window(live: &Live, rings: &Rings) -> usize {
     live.invalidation_window_bytes.map_or_else(|| shared().max(MIN_WINDOW), |each| each as usize)
 }
 
-fn touched(effect: &Effect) -> Touched<'_> {
-    match effect {
-        Effect::Key { slot, key, .. } => Touched::Key(*slot, key),
-        Effect::Flushed => Touched::All,
-    }
+fn record(database: u32, effect: &Effect) -> Record<'_> {
+    let (touched, change) = match effect {
+        Effect::Key { slot, key, change, .. } => (Touched::Key(*slot, key), *change),
+        Effect::Flushed => (Touched::All, Change::Removed),
+    };
+    let why = match change {
+        Change::Set => Why::Written,
+        Change::Removed | Change::Missed => Why::Deleted,
+        Change::Expired => Why::Expired,
+        Change::Evicted => Why::Evicted,
+    };
+    Record { touched, detail: Some(Detail { database, why }) }
 }

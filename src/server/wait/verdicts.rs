@@ -8,7 +8,7 @@ use slotcast_session::state::reading::Reading;
 use slotcast_session::users::wish::Wish;
 use slotcast_session::verdict::Verdict;
 use slotcast_topology::accounts::AccountsChange;
-use slotcast_tracking::rings::{Listening, Wake};
+use slotcast_tracking::crowd::Wake;
 use slotcast_wire::args::Args;
 use slotcast_wire::reply::Reply;
 use tokio::sync::Notify;
@@ -155,15 +155,21 @@ impl Connection {
         let mut reading = reading.clone();
         let until = reading.block.and_then(|block| self.wait_until(block));
         let bell = Arc::new(Bell(Notify::new()));
-        let listening = Listening::join(context.rings.clone(), bell.clone());
+        let listening = context.rings.listen(reading.selection.interest.clone(), bell.clone());
         let is_standalone = reading.is_standalone;
         let (mirrored, replicated): (Vec<_>, Vec<_>) = (reading.streams.iter().map(|(_, shard, _)| *shard))
             .partition(|shard| is_standalone && context.rings.mirrors.all().contains_key(shard));
+        let mut is_last_try = false;
         loop {
             listening.reader().looks();
             self.session.renew_rights(&context);
-            if let Err(error) = self.session.check_hearing(&context, &reading.prefixes) {
+            if let Err(error) = self.session.check_hearing(&context, &reading.selection.interest.prefixes) {
                 Reply::new(&mut self.output, self.session.proto).error(&error.0);
+                return Deferred::Answered;
+            }
+            reading.skip_unwanted(&context, &listening);
+            if is_last_try {
+                reading.finish(&context, &mut self.output);
                 return Deferred::Answered;
             }
             if reading.read(&context, &mut self.output) {
@@ -183,10 +189,9 @@ impl Connection {
             let look = Instant::now() + ABANDONED_CHECK;
             let next = until.map_or(look, |until| until.min(look));
             let rung = !is_gone && timeout_at(next, bell.0.notified()).await.is_ok();
-            if !rung && (is_gone || until == Some(next) || self.socket.is_abandoned()) {
-                Reply::new(&mut self.output, self.session.proto).null_array();
-                return Deferred::Answered;
-            }
+            is_last_try = is_gone
+                || until.is_some_and(|until| Instant::now() >= until)
+                || !rung && self.socket.is_abandoned();
         }
     }
 }

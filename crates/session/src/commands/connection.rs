@@ -229,12 +229,21 @@ pub fn selected(
     context: &Context,
     args: Args<'_>,
 ) -> Result<u32, CommandError> {
-    let is_other = parse_i64(args.at(1)).is_some_and(|number| number != 0);
+    selectable(port, context, args.at(1))
+}
+
+/// The database of this number, if the port has it.
+pub(crate) fn selectable(
+    port: slotcast_topology::PortKind,
+    context: &Context,
+    number: &[u8],
+) -> Result<u32, CommandError> {
+    let is_other = parse_i64(number).is_some_and(|number| number != 0);
     let lacks_others = |topology: &Topology| topology.shards.len() > 1 && topology.whole(1).is_none();
     match context.view().filter(|view| !port.standalone || lacks_others(&view.topology)) {
-        None => database(args.at(1), context.config.startup.databases),
+        None => database(number, context.config.startup.databases),
         Some(_) if is_other => Err(with_remedy(CommandError::not_in_cluster("select"), context, port)),
-        Some(_) => database(args.at(1), 1),
+        Some(_) => database(number, 1),
     }
 }
 

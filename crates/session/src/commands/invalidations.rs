@@ -11,7 +11,9 @@ use slotcast_base::id::GroupId;
 use slotcast_command::error::CommandError;
 use slotcast_command::spec::Flags;
 use slotcast_command::unbatched::TAKES_POSITION;
-use slotcast_tracking::feed::{Feed, MAX_KEYS, SlotOwners, Wishes};
+use slotcast_tracking::feed::{Feed, SlotOwners};
+use slotcast_tracking::gathered::Wishes;
+use slotcast_tracking::pace::Pace;
 use slotcast_tracking::slots::Slots;
 use slotcast_wire::args::Args;
 use slotcast_wire::invalidation::write_ranges;
@@ -22,6 +24,7 @@ use slotcast_wire::slot::SLOTS;
 
 use crate::Session;
 use crate::cluster::naming::Naming;
+use crate::commands::connection::selectable;
 use crate::context::Context;
 use crate::row::Row;
 use crate::shared::near_cache::NearCache;
@@ -48,6 +51,9 @@ const SUBCOMMANDS: &[Row] = &[
         .docs("connection", "8.0.0", "O(1)", "Ends the pushes."),
     Row::new("ack", -3, acknowledge).flags(OWN)
         .docs("connection", "8.0.0", "O(1)", "Says how far the pushes have been taken in, for STATUS and CACHES."),
+    Row::new("confirm", -2, confirm).flags(OWN)
+        .docs("connection", "8.0.0", "O(N) where N is the number of shards.",
+            "Like ACK, and has the pending pushes and a heartbeat follow at once. Returns a counter of evicted keys."),
     Row::new("prefixes", 2, prefixes).flags(OWN)
         .docs("connection", "8.0.0", "O(N) where N is the number of the user's key patterns.",
             "Returns how the keys begin whose changes this user may be told. An empty one stands for all."),
@@ -66,6 +72,8 @@ const MAX_PREFIXES: usize = 64;
 const MAX_PREFIX: usize = 1024;
 /// Keys a cache may say that it holds.
 const MAX_L1: i64 = 1_000_000;
+/// Pushes that a subscriber may ask to get without delay.
+const MAX_BURST: i64 = 10_000;
 /// Bytes of a near cache's id, of its name and of its language.
 const MAX_LABEL: usize = 256;
 const DEFAULT_HEARTBEAT: Duration = Duration::from_millis(250);
@@ -83,6 +91,7 @@ struct Asked {
     wishes: Wishes,
     heartbeat: Duration,
     max_delay: Duration,
+    burst: u32,
     from: Vec<Position>,
 }
 
@@ -95,13 +104,19 @@ fn subscribe(
     if session.proto != Proto::Resp3 {
         return Err(NEEDS_RESP3);
     }
-    let Asked { wishes, heartbeat, max_delay, from } = parse(args)?;
-    session.check_hearing(context, &wishes.prefixes)?;
+    let Asked { wishes, heartbeat, max_delay, burst, from } = parse(args, session, context)?;
+    session.check_hearing(context, &wishes.interest.prefixes)?;
+    let database = wishes.interest.database.unwrap_or(0);
     // First of all: from here on no change is left out.
-    let mut following = Following::new(Feed::new(wishes), context.rings.clone(), session.client.clone());
-    (following.heartbeat, following.max_delay) = (heartbeat, max_delay);
-    following.is_standalone = session.port.standalone;
-    let shard_slots = ShardSlots(context.view());
+    let mut following = Following {
+        listening: context.rings.listen(wishes.interest.clone(), session.client.clone()),
+        feed: Feed::new(wishes),
+        heartbeat,
+        pace: Pace::new(max_delay, burst),
+        is_heartbeat_wanted: true,
+        is_standalone: session.port.standalone,
+    };
+    let shard_slots = ShardSlots { view: context.view(), database };
     let shards = shards(context, &shard_slots);
     reply.map(shards.len());
     for shard in shards {
@@ -136,17 +151,19 @@ fn subscribe(
     Ok(Verdict::Replied)
 }
 
-/// All shards of the cluster.
+/// The shards that have the database.
 fn shards(context: &Context, shard_slots: &ShardSlots) -> Vec<GroupId> {
-    match &shard_slots.0 {
-        Some(view) => view.topology.shards.keys().copied().collect(),
+    match &shard_slots.view {
+        Some(view) => {
+            view.topology.shards.keys().copied().filter(|shard| shard_slots.includes(*shard)).collect()
+        }
         None => context.keyspaces.load().keys().copied().collect(),
     }
 }
 
 /// The address of a shard's leader.
 fn master(shard_slots: &ShardSlots, shard: GroupId, tls: bool, naming: Naming) -> String {
-    let node = shard_slots.0.as_ref().and_then(|view| view.topology.nodes.get(&view.master(shard)?));
+    let node = shard_slots.view.as_ref().and_then(|view| view.topology.nodes.get(&view.master(shard)?));
     node.map(|node| format!("{}:{}", naming.host(node), node.ports().of(tls))).unwrap_or_default()
 }
 
@@ -167,14 +184,34 @@ fn acknowledge(
     args: Args<'_>,
     reply: &mut Reply<'_>,
 ) -> Result<Verdict, CommandError> {
+    note_positions(session, context, args)?;
+    reply.ok();
+    Ok(Verdict::Replied)
+}
+
+fn confirm(
+    session: &mut Session,
+    context: &Context,
+    args: Args<'_>,
+    reply: &mut Reply<'_>,
+) -> Result<Verdict, CommandError> {
+    note_positions(session, context, args)?;
+    if let Some(following) = &mut session.following {
+        following.is_heartbeat_wanted = true;
+    }
+    let rings = context.rings.at_port(session.port.standalone);
+    reply.integer(rings.values().map(|ring| ring.evicted()).sum::<u64>() as i64);
+    Ok(Verdict::Replied)
+}
+
+fn note_positions(session: &mut Session, context: &Context, args: Args<'_>) -> Result<(), CommandError> {
     let Some(following) = &mut session.following else { return Err(NOT_SUBSCRIBED) };
     let positions: Vec<Position> = args.from(2).iter().map(position).collect::<Result<_, _>>()?;
     positions.iter().for_each(|position| following.feed.acknowledge(*position));
     let rings = context.rings.at_port(session.port.standalone);
     let here = positions.into_iter().filter(|position| rings.contains_key(&GroupId(position.shard)));
     session.show_positions(here, context.clock.now());
-    reply.ok();
-    Ok(Verdict::Replied)
+    Ok(())
 }
 
 /// `id name language`
@@ -255,17 +292,25 @@ fn status(
     Ok(Verdict::Replied)
 }
 
-/// `[PREFIX p]... [SLOTS a-b ...] [L1SIZE n] [HEARTBEAT ms] [MAXDELAY us] [FROM shard:lineage:index ...]`
-fn parse(args: Args<'_>) -> Result<Asked, CommandError> {
-    let wishes = Wishes { prefixes: Vec::new(), slots: Slots::all(), max_keys: MAX_KEYS };
-    let (heartbeat, max_delay) = (DEFAULT_HEARTBEAT, Duration::ZERO);
-    let mut asked = Asked { wishes, heartbeat, max_delay, from: Vec::new() };
+/// `[DB n] [PREFIX p]... [SLOTS a-b ...] [REASONS] [L1SIZE n] [HEARTBEAT ms] [MAXDELAY us] [BURST n] [FROM shard:lineage:index ...]`
+fn parse(args: Args<'_>, session: &Session, context: &Context) -> Result<Asked, CommandError> {
+    let mut asked = Asked {
+        wishes: Wishes::default(),
+        heartbeat: DEFAULT_HEARTBEAT,
+        max_delay: Duration::ZERO,
+        burst: 1,
+        from: Vec::new(),
+    };
     let mut words = args.from(2).iter().peekable();
     while let Some(word) = words.next() {
         match word.to_ascii_uppercase().as_slice() {
-            b"PREFIX" => {
-                add_prefix(&mut asked.wishes.prefixes, words.next())?;
+            b"DB" => {
+                let number = words.next().ok_or(CommandError::SYNTAX)?;
+                asked.wishes.interest.database = Some(selectable(session.port, context, number)?);
             }
+            b"PREFIX" => add_prefix(&mut asked.wishes.interest.prefixes, words.next())?,
+            b"REASONS" => asked.wishes.has_reasons = true,
+            b"BURST" => asked.burst = number(words.next(), 1..=MAX_BURST)? as u32,
             b"SLOTS" => {
                 let mut slots = Slots::default();
                 let first = words.next().and_then(range).ok_or(CommandError::SYNTAX)?;

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use slotcast_base::id::NodeId;
 use slotcast_base::time::Millis;
 use slotcast_topology::PortKind;
-use slotcast_tracking::rings::Wake;
+use slotcast_tracking::crowd::Wake;
 
 use crate::shared::holdings::{Holdings, Share};
 use crate::shared::near_cache::NearCache;

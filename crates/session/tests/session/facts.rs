@@ -42,6 +42,7 @@ const OWN: &[&str] = &[
     "invalidations",
     "invalidations|ack",
     "invalidations|caches",
+    "invalidations|confirm",
     "invalidations|help",
     "invalidations|identify",
     "invalidations|prefixes",

@@ -219,7 +219,7 @@ pub(super) mod tests {
     }
 
     impl Observer for Told {
-        fn observe(&self, _index: u64, _author: Option<u64>, _effects: &[Effect]) {}
+        fn observe(&self, _index: u64, _database: u32, _author: Option<u64>, _effects: &[Effect]) {}
 
         fn applied(&self, _index: u64) {}
 

@@ -79,7 +79,7 @@ impl Scene {
     fn new() -> Scene {
         let log = Ring::new(ROOM);
         log.restart(LINEAGE, 0);
-        let mirror = Arc::new(Mirror::before(&Delta::after(&log, (0, 0)), ROOM));
+        let mirror = Arc::new(Mirror::before(&Delta::after(&log, (0, 0), true), ROOM));
         Scene { log, mirror, source: Source::new(GroupId(1)), client: Client::default(), now: Instant::now() }
     }
 
@@ -107,7 +107,7 @@ impl Scene {
     }
 
     fn catch_up_from(&self, replica: Option<&Ring>) {
-        self.mirror.append(&Delta::after(&self.log, self.mirror.end()), Some(self.now));
+        self.mirror.append(&Delta::after(&self.log, self.mirror.end(), true), Some(self.now));
         self.source.follow(&self.client, &self.mirror, replica, |_, number| Some(number), self.now);
     }
 
@@ -177,7 +177,7 @@ fn a_reply_that_no_mirror_can_vouch_for_is_invalidated() {
     assert_eq!(scene.heard(), "reply forgotten");
 
     scene.log.restart(LINEAGE + 1, 0);
-    let successor = Arc::new(Mirror::before(&Delta::after(&scene.log, (0, 0)), ROOM));
+    let successor = Arc::new(Mirror::before(&Delta::after(&scene.log, (0, 0), true), ROOM));
     scene.source.follow(&scene.client, &successor, None, |_, _| None, scene.now);
     scene.arrive(scene.read(&["lost"]));
     scene.source.release_overdue(&scene.client, scene.now + PATIENCE);
