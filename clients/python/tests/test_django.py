@@ -4,15 +4,16 @@ import asyncio
 import threading
 import time
 
+from backends import BackendCase
 from balancer import Balancer
 from django.core.cache import CacheHandler, CacheKeyWarning
 from django.core.cache.backends.redis import RedisCache
 from django.core.exceptions import ImproperlyConfigured
 from slotcast_near_cache import ConfigurationError, DecodeError, UnavailableError, UncertainError
-from slotcast_near_cache.django import NEAR_CACHES, SlotcastCache
+from slotcast_near_cache.django import SlotcastCache
 
 from clusters import SingleNode
-from fixtures import PATIENCE, Case, eventually, shared_cluster, url, urls
+from fixtures import PATIENCE, shared_cluster, url, urls
 
 # For tests that need a hit, however long the machine stalls.
 TRUSTING = {"max_staleness": 600}
@@ -26,17 +27,7 @@ def without_waiting(coroutine):
     raise AssertionError("the coroutine waits")
 
 
-class Backend(Case):
-    def tearDown(self):
-        while NEAR_CACHES:
-            NEAR_CACHES.pop()[1].close()
-
-    def backend(self, location=None, **options):
-        return SlotcastCache(location or url(self.port), {"KEY_PREFIX": self.key, "OPTIONS": options})
-
-    def wait_hit(self, cache, key, value):
-        eventually(f"{key} is a hit with {value!r}", lambda: cache.get(key) == value and cache.near_cache.peek(cache.make_key(key)))
-
+class Backend(BackendCase):
     def test_it_shares_values_with_the_redis_backend(self):
         ours = self.backend()
         theirs = RedisCache(url(self.port), {"KEY_PREFIX": self.key})
@@ -155,8 +146,10 @@ class Backend(Case):
         cache = self.backend(f"{first.url}, {second.url}")
         self.assertIs(self.backend([first.url, second.url]).near_cache, cache.near_cache)
         cache.set("a", 1)
-        first.cut()
-        self.assertEqual(cache.incr("a"), 2)
+        for total, (failing, spare) in enumerate([(first, second), (second, first)], 2):
+            spare.mend()
+            failing.cut()
+            self.assertEqual(cache.incr("a"), total)
 
     def test_calls_fail_when_no_node_answers(self):
         balancer = self.entered(Balancer(self.port))
@@ -184,7 +177,7 @@ class Backend(Case):
                 method("with space", 1)
 
     def test_wrong_settings_are_explained(self):
-        self.assertRaisesRegex(ImproperlyConfigured, "database 0", self.backend, f"{url(self.port)}/1")
+        self.assertRaisesRegex(ImproperlyConfigured, "database 0", self.backend, f"{url(self.port)}/0", db=1)
         self.assertRaisesRegex(ImproperlyConfigured, "LOCATION", SlotcastCache, "", {})
         self.assertRaisesRegex(ImproperlyConfigured, "TIMEOUT", self.backend, ttl=5)
         self.assertRaisesRegex(ImproperlyConfigured, "max_entries", self.backend, max_entries=-1)

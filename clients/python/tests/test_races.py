@@ -3,8 +3,10 @@
 import unittest
 
 from slotcast_near_cache import NearCache, UnavailableError, UncertainError
+from slotcast_near_cache._operation import Operation
 from slotcast_near_cache._requests import Requests
 from slotcast_near_cache._steps import clock
+from slotcast_near_cache._turns import Turn
 
 ALL = [0, 16383]
 
@@ -23,19 +25,29 @@ class Races(unittest.TestCase):
     def change(self, index):
         self.stream.on_keys([b"inv", 1, 7, index - 1, index, [b"k", index]], clock())
 
+    def requests(self, seconds):
+        return Requests(self.cache._nodes, self.cache._engine.health, clock(), clock() + seconds, 1, may_retry=True)
+
     def is_kept(self, meanwhile=lambda: None, head=10, lineage=7):
         engine = self.cache._engine
-        with engine.turn(["k"]):
-            steps = engine.fetch(Requests(self.cache._nodes, clock() + 100, 1, may_retry=False), ["k"])
-            next(steps)
-            meanwhile()
-            self.assertRaises(StopIteration, steps.send, [[1, [b"lineage", lineage, b"head", head]], b"%d-1" % lineage, b"1", -1])
+        operation = Operation()
+        engine.join(operation, Turn(["k"], clock()))
+        steps = engine.fetch(operation, self.requests(100), ["k"])
+        next(steps)
+        meanwhile()
+        self.assertRaises(StopIteration, steps.send, [[1, [b"lineage", lineage, b"head", head]], b"%d-1" % lineage, b"1", -1])
+        operation.release()
         return self.cache.peek("k") is not None
 
     def test_a_reply_that_its_invalidation_has_overtaken_is_not_kept(self):
         self.confirm()
         self.assertFalse(self.is_kept(lambda: self.change(11)))
         self.assertTrue(self.is_kept(lambda: self.change(12), head=12))
+
+    def test_nor_if_an_older_expiry_is_listed_behind_that(self):
+        self.confirm()
+        push = [b"inv-changes", 1, 7, 10, 12, [b"k", 12, 0, b"written", b"k", 11, 0, b"expired"]]
+        self.assertFalse(self.is_kept(lambda: self.stream.on_keys(push, clock()), head=11))
 
     def test_nor_is_one_whose_slot_was_dropped_meanwhile(self):
         self.confirm()
@@ -54,15 +66,10 @@ class Races(unittest.TestCase):
         self.assertFalse(self.is_kept())
 
     def test_other_commands_go_to_the_next_node_only_if_they_have_not_left(self):
-        engine = self.cache._engine
-        engine.stop.set()
-        engine.follower.start()
-        engine.follower.join()
-        steps = engine.execute([("INCR", "k")], ["k"])
-        next(steps)
-        self.assertEqual(steps.send([b"PONG"])[:2], (0, [("INCR", "k")]))
+        steps = self.requests(100).send([("INCR", "k")], may_repeat=False)
+        self.assertEqual(next(steps)[:2], (0, [("INCR", "k")]))
         steps.throw(UnavailableError())
-        self.assertEqual(steps.send([b"PONG"])[:2], (1, [("INCR", "k")]))
+        self.assertEqual(next(steps)[:2], (1, [("INCR", "k")]))
         self.assertRaises(UncertainError, steps.throw, UncertainError())
 
     def test_only_a_young_heartbeat_at_the_position_confirms(self):
@@ -73,7 +80,7 @@ class Races(unittest.TestCase):
         self.assertIsNotNone(self.cache.peek("k"))
 
     def test_a_request_that_has_queued_past_its_deadline_is_sent_once(self):
-        steps = Requests(self.cache._nodes, clock() - 1, 1, may_retry=True).send([("PING",)])
+        steps = self.requests(-1).send([("PING",)])
         self.assertEqual(next(steps).seconds, 1)
         self.assertRaises(UnavailableError, steps.throw, UnavailableError())
 

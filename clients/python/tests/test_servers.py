@@ -69,12 +69,27 @@ class Threads(Case):
         self.check_refused(self.cache(url(self.entered(SingleNode("redis")).port)), "not .* a slotcast server")
         self.check_refused(self.cache(url(super().server_port() - 3000)), "standalone-port")
 
+    def test_a_database_that_the_server_lacks(self):
+        self.check_refused(self.cache(db=100_000), "database")
+
+    def test_a_cache_without_a_stream_refuses_the_same_servers(self):
+        login = self.user("~* +@read +@write")
+        self.check_refused(self.cache(max_entries=0, **login), r"\+invalidations")
+        self.check_refused(self.cache(max_entries=0, **login | {"password": "wrong"}), "password")
+        self.check_refused(self.cache(url(self.entered(SingleNode("redis")).port), max_entries=0), "not .* a slotcast server")
+        self.check_refused(self.cache(url(super().server_port() - 3000), max_entries=0), "standalone-port")
+        self.check_refused(self.cache(max_entries=0, db=100_000), "database")
+
     def test_the_first_address_may_be_dead(self):
-        self.check_works(self.cache([f"127.0.0.1:{self.port + 1}", f"127.0.0.1:{self.port}"]))
+        dead = self.entered(Balancer(self.port))
+        dead.cut()
+        self.check_works(self.cache([dead.url] * 3 + [f"127.0.0.1:{self.port}"]))
 
     def test_the_constructor_checks_its_arguments(self):
         address = url(self.port)
-        self.assertRaisesRegex(ConfigurationError, "database 0", self.kind, address + "/1")
+        self.assertRaisesRegex(ConfigurationError, "database 1", self.kind, address + "/1", db=2)
+        self.assertRaisesRegex(ConfigurationError, "same database", self.kind, [address, address + "/1"])
+        self.assertRaisesRegex(ConfigurationError, "db must be", self.kind, address, db=-1)
         for addresses in ([], "", address.replace("redis", "http"), f"{address},{address}"):
             self.assertRaises(ConfigurationError, self.kind, addresses)
         for option in ("max_entrys", "decode_responses"):

@@ -39,6 +39,8 @@ class Subject:
 
     def __init__(self, call: Json) -> None:
         options = {name: value for name, value in call["options"].items() if name not in UNUSED_OPTIONS}
+        if "database" in options:
+            options["db"] = options.pop("database")
         self.cache = (NearCache if USES_THREADS else AsyncNearCache)(f"redis://127.0.0.1:{call['port']}", **options)
         self.counts: Counter[tuple[str, str]] = Counter()
         self.released: dict[str, asyncio.Event] = defaultdict(asyncio.Event)

@@ -3,14 +3,15 @@
 import asyncio
 import inspect
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping
-from contextlib import closing
+from functools import partial
 from typing import Any, TypeVar
 
 from ._base import BaseCache
+from ._errors import NearCacheError, describe
 from ._functions import Cached, P, check_name, key_function, wrap
 from ._pools import AsyncPool
 from ._results import Read
-from ._steps import Call, Command, Send, Step, Steps, T, clock
+from ._steps import Call, Command, Send, Signal, Step, Steps, T, clock
 
 U = TypeVar("U")
 Pending = Coroutine[Any, Any, T]
@@ -20,21 +21,23 @@ class AsyncNearCache(BaseCache):
     """`NearCache` for asyncio. An operation begins when it is called, not when it is awaited, so the calls for a key keep their order.
     Cancelling a caller ends only its wait."""
 
+    _is_ordered = True
+
     def get(self, key: str) -> Pending[Any]:
         """The key's value, or None."""
         if entry := self._memory.hit(key, clock()):
             return ready(entry.value)
-        return self._begin(mapped(self._here().read_many([key], None), lambda reads: reads[0].value))
+        return self._begin(mapped(self._steps(self._here().read_many, [key], None), lambda reads: reads[0].value))
 
     def get_many(self, keys: Iterable[str]) -> Pending[list[Any]]:
         """A value or None for each key, in their order."""
-        return self._begin(mapped(self._here().read_many(keys, None), lambda reads: [read.value for read in reads]))
+        return self._begin(mapped(self._steps(self._here().read_many, keys, None), lambda reads: [read.value for read in reads]))
 
     def get_or_load(self, key: str, loader: Callable[[], Any], *, ttl: float | None = None, stale_for: float | None = None) -> Pending[Any]:
         """The key's value. If the cluster has none either, stores what `loader()` returns, which is awaited if it can be."""
         if entry := self._memory.hit(key, clock(), True):
             return ready(entry.value)
-        return self._begin(mapped(self._loads_here().read(key, loader, ttl, stale_for), lambda read: read.value))
+        return self._begin(mapped(self._steps(self._loads_here().read, key, loader, ttl, stale_for), lambda read: read.value))
 
     def read(
         self, key: str, loader: Callable[[], Any] | None = None, *, ttl: float | None = None, stale_for: float | None = None
@@ -42,7 +45,7 @@ class AsyncNearCache(BaseCache):
         """Like `get`, or with a loader like `get_or_load`, and also says where the value came from."""
         if entry := self._memory.hit(key, clock(), loader is not None):
             return ready(Read(entry.value, "near"))
-        return self._begin(self._loads_here().read(key, loader, ttl, stale_for))
+        return self._begin(self._steps(self._loads_here().read, key, loader, ttl, stale_for))
 
     def set(self, key: str, value: Any, *, ttl: float | None = None) -> Pending[None]:
         """Writes the value to the cluster."""
@@ -50,19 +53,19 @@ class AsyncNearCache(BaseCache):
 
     def set_many(self, values: Mapping[str, Any], *, ttl: float | None = None) -> Pending[None]:
         """Like `set` for each key, in shared round trips. It is not atomic."""
-        return self._begin(self._here().set_many(values, ttl))
+        return self._begin(self._steps(self._writes_here().set_many, values, ttl))
 
     def delete(self, key: str) -> Pending[bool]:
         """Removes the key everywhere, and says whether it existed. Loads that are under way will not be stored."""
-        return self._begin(mapped(self._here().delete_many([key]), bool))
+        return self._begin(mapped(self._steps(self._writes_here().delete_many, [key]), bool))
 
     def delete_many(self, keys: Iterable[str]) -> Pending[int]:
         """Like `delete` for each key. Returns how many existed."""
-        return self._begin(self._here().delete_many(keys))
+        return self._begin(self._steps(self._writes_here().delete_many, keys))
 
     def execute(self, commands: Iterable[Command], *, keys: Iterable[str] | None) -> Pending[list[Any]]:
         """Sends commands that change `keys` (None: any key) at most once and without a fence. Returns their RESP2 replies."""
-        return self._begin(self._here().execute(commands, keys))
+        return self._begin(self._steps(self._writes_here().execute, commands, keys))
 
     def cached(
         self, name: str | None = None, *, key: Callable[..., str] | None = None, ttl: float | None = None, stale_for: float | None = None
@@ -83,7 +86,7 @@ class AsyncNearCache(BaseCache):
     async def close(self) -> None:
         """Refuses new calls, waits for those under way, and disconnects. Raises `UncertainError` if a write among them fails."""
         try:
-            await self._begin(self._here().close())
+            await self._begin(self._steps(self._here().close))
         finally:
             await self._pool().close()
             await asyncio.to_thread(self._engine.join_threads)
@@ -114,6 +117,9 @@ class AsyncNearCache(BaseCache):
                 for steps in self._tasks.pop(loop, {}).values():
                     steps.close()
 
+    def _steps(self, body: Callable[..., Steps[T]], *arguments: Any) -> Steps[T]:
+        return self._engine.run(body, *arguments)
+
     def _begin(self, steps: Steps[T]) -> Pending[T]:
         try:
             loop = asyncio.get_running_loop()
@@ -121,49 +127,76 @@ class AsyncNearCache(BaseCache):
             return self._begin_in_loop(steps)
         self._forget_closed_loops()
         try:
+            return self._begin_task(loop, steps)
+        except BaseException:
+            steps.close()
+            raise
+
+    def _begin_task(self, loop: asyncio.AbstractEventLoop, steps: Steps[T]) -> Pending[T]:
+        try:
             first = next(steps)
         except StopIteration as end:
             return ready(end.value)
         except Exception as error:  # noqa: BLE001 - raised where it is awaited, like a coroutine's
+            steps.close()
             return failed(error)
         task = loop.create_task(self._run(steps, first))
         tasks = self._tasks.setdefault(loop, {})
-        tasks[task] = steps
         # A task that is cancelled before it has started must give up its turn too.
-        task.add_done_callback(lambda _: tasks.pop(task).close())
+        task.add_done_callback(lambda _: tasks.pop(task, steps).close())
+        tasks[task] = steps
         return outcome(task)
 
     async def _begin_in_loop(self, steps: Steps[T]) -> T:
         return await self._begin(steps)
 
     async def _run(self, steps: Steps[T], step: Step) -> T:
-        with closing(steps):
-            try:
-                while True:
-                    try:
-                        result = await self._perform(step)
-                    except Exception as error:  # noqa: BLE001 - the operation decides
-                        step = steps.throw(error)
-                    else:
-                        step = steps.send(result)
-            except StopIteration as end:
-                return end.value
+        if inspect.getgeneratorstate(steps) == inspect.GEN_CLOSED:
+            # The call was interrupted, and has given up its turn.
+            raise asyncio.CancelledError
+        try:
+            while True:
+                try:
+                    result = await self._perform(step)
+                except Exception as error:  # noqa: BLE001 - the operation decides
+                    step = steps.throw(error)
+                else:
+                    step = steps.send(result)
+        except StopIteration as end:
+            return end.value
+        except NearCacheError as error:
+            raise without_keys(error) from None
+        finally:
+            steps.close()
 
     async def _perform(self, step: Step) -> Any:
         if isinstance(step, Send):
             return await self._pool().send(step)
         if isinstance(step, Call):
-            with step.enclosing():
-                result = step.loader()
-                return await result if inspect.isawaitable(result) else result
+            result = step.invoke()
+            return await result if inspect.isawaitable(result) else result
         if step.signal is None:
             return await asyncio.sleep(step.seconds)
-        signal = asyncio.wrap_future(step.signal)
-        try:
-            return await asyncio.wait([signal], timeout=step.seconds)
-        finally:
-            if not signal.get_loop().is_closed():
-                signal.cancel()
+        return await wait_for(step.signal, step.seconds)
+
+
+async def wait_for(signal: Signal, seconds: float) -> None:
+    loop = asyncio.get_running_loop()
+    woken: asyncio.Future[None] = loop.create_future()
+    wake = partial(loop.call_soon_threadsafe, woken.cancel)
+    signal.waiters.append(wake)
+    try:
+        if not signal.is_set:
+            await asyncio.wait([woken], timeout=seconds)
+    finally:
+        signal.waiters.remove(wake)
+
+
+def without_keys(error: NearCacheError) -> NearCacheError:
+    """What a task raises in this error's place, because the event loop logs a failure that nobody waits for."""
+    stand_in = type(error)(describe(error))
+    vars(stand_in)["original"] = error
+    return stand_in
 
 
 def mapped(steps: Steps[T], convert: Callable[[T], U]) -> Steps[U]:
@@ -181,4 +214,6 @@ async def failed(error: Exception) -> Any:
 async def outcome(task: asyncio.Task[T]) -> T:
     """Unlike `asyncio.shield`, this leaves a failure that nobody waits for to the event loop's exception handler."""
     await asyncio.wait([task])
+    if not task.cancelled() and isinstance(error := task.exception(), NearCacheError):
+        raise vars(error).get("original", error)
     return task.result()

@@ -1,6 +1,5 @@
 """What the caches for threads and for asyncio share: the constructor, what never blocks, and a new start after a fork."""
 
-import dataclasses
 import os
 import threading
 import weakref
@@ -14,9 +13,13 @@ from ._nodes import Nodes
 from ._options import Options
 from ._results import Read, Stats
 from ._steps import clock
+from ._writes import Writes
 
 
 class BaseCache:
+    # Calls that have not returned keep their order, as an event loop's must.
+    _is_ordered = False
+
     def __init__(
         self,
         addresses: str | Sequence[str],
@@ -36,7 +39,7 @@ class BaseCache:
     ) -> None:
         """Takes URLs or `host:port` of standalone ports, and connects at the first call. Times are in seconds.
 
-        Further options, such as `password` and `ssl_ca_certs`, are those of redis-py's connections.
+        Further options, such as `db`, `password` and `ssl_ca_certs`, are those of redis-py's connections.
         """
         self._nodes = Nodes(addresses, connection_options)
         self._options = Options(
@@ -52,24 +55,36 @@ class BaseCache:
             name=name,
             prefixes=(prefixes,) if isinstance(prefixes, str) else tuple(prefixes),
         )
+        self._derived_prefixes: set[str] = set()
         self._pid = os.getpid()
         self._start()
         CACHES.add(self)
 
     def peek(self, key: str) -> Read | None:
         """What `read` would return if it needs no request; otherwise None."""
-        entry = self._memory.hit(key, clock())
-        return Read(entry.value, "near") if entry else None
+        if entry := self._memory.hit(key, clock()):
+            return Read(entry.value, "near")
+        if self._memory.holds(key):
+            self._here().follower.want()
+        return None
 
     def stats(self) -> Stats:
         """A copy of the counters."""
-        return dataclasses.replace(self._memory.stats)
+        return self._memory.snapshot()
+
+    def _expect_prefix(self, prefix: str) -> None:
+        """For an adapter whose keys all have this prefix. Unless `prefixes` is set, the cache hears only those that it expects."""
+        if prefix not in self._derived_prefixes:
+            self._derived_prefixes.add(prefix)
+            self._here().follower.on_new_prefix()
 
     def _start(self) -> None:
-        self._engine = Engine(self._nodes, self._options)
+        self._nodes.shuffle()
+        self._engine = Engine(self._nodes, self._options, self._derived_prefixes, self._is_ordered)
         self._memory = self._engine.memory
         self._loads = Loads(self._engine)
-        self._finalizer = weakref.finalize(self, self._engine.stop.set)
+        self._writes = Writes(self._engine)
+        self._finalizer = weakref.finalize(self, self._engine.stop)
 
     def _here(self) -> Engine:
         """This process's engine. A fork copies held locks, half-done changes and the parent's sockets, but no thread."""
@@ -88,6 +103,10 @@ class BaseCache:
     def _loads_here(self) -> Loads:
         self._here()
         return self._loads
+
+    def _writes_here(self) -> Writes:
+        self._here()
+        return self._writes
 
 
 CACHES: weakref.WeakSet[BaseCache] = weakref.WeakSet()

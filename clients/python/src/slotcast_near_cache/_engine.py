@@ -1,154 +1,195 @@
-"""Reads, writes and closing as steps, for one process. Each operation takes its place in the order before it first yields."""
+"""One process's cache: accepting calls, their turns, reads and closing, as steps. A call takes its turn before it first yields."""
 
-import threading
-from collections.abc import Iterable, Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from functools import partial
 from typing import Any
 
 from redis.crc import key_slot
 
-from ._background import Follower, report_hits
-from ._codecs import decode, encode
-from ._errors import ClosedError, ConfigurationError, NearCacheError, UnavailableError, UncertainError
-from ._fence import Write, write_all
-from ._memory import ENTRY_BYTES, Entry, Mark, Memory
+from ._checks import check_server, watch_outage
+from ._codecs import decode
+from ._errors import ClosedError, ConfigurationError, NearCacheError, UnavailableError, UncertainError, describe, logger
+from ._follower import Follower
+from ._health import Health
+from ._host import Worker
+from ._memory import ENTRY_BYTES, NEVER, Entry, Mark, Memory
 from ._nodes import Nodes
+from ._operation import Operation
 from ._options import FOREVER, Options
 from ._requests import KEYS_PER_REQUEST, Requests, checked
 from ._results import Read
-from ._steps import Command, Signal, Steps, Wait, clock
+from ._steps import Signal, Steps, T, Wait, clock
 from ._stream import Stream, groups
 from ._turns import Turn, Turns
 
 # The server counts whole milliseconds, and an entry must not outlive its key.
 TTL_MARGIN_MS = 2
-# A thread that waits for a silent node is left to end by itself after so many seconds.
-MAX_JOIN = 1.5
+WARNING_INTERVAL = 1.0
 
 
 class Engine:
-    def __init__(self, nodes: Nodes, options: Options) -> None:
+    def __init__(self, nodes: Nodes, options: Options, derived_prefixes: set[str], is_ordered: bool) -> None:
         self.options = options
         self.patience = options.patience
+        self.is_ordered = is_ordered
         self.memory = Memory(options)
         self.stream = Stream(self.memory)
-        self.stop = threading.Event()
-        self.follower = Follower(nodes, options, self.stream, self.stop)
+        self.health = Health(options)
+        self.follower = Follower(nodes, options, self.memory, self.stream, self.health, derived_prefixes)
+        self.is_stopped = Signal()
         self.is_closed = False
-        self._reporter = threading.Thread(target=report_hits, args=(nodes, self.memory, self.stop), name="slotcast-hits", daemon=True)
+        # A cache that has no room has no stream, and a thread only during an outage.
+        self._watcher = Worker("slotcast-outage", partial(watch_outage, nodes, self.health, self.patience, self.is_stopped))
         self._nodes = nodes
-        self._turns = Turns()
-        self._operations = 0
+        self._turns = Turns(is_ordered, merge_window=self.patience)
+        self._operations: set[Operation] = set()
         self._is_drained = Signal()
-        # Once the cache is closed, a write that fails stays in this count.
-        self._unfinished_writes = 0
+        self._is_server_checked = False
+        self._warned = NEVER
 
-    def read_many(self, keys: Iterable[str], stale_for: float | None) -> Steps[list[Read]]:
+    def run(self, body: Callable[..., Steps[T]], *arguments: Any, fails_fast: bool = False) -> Steps[T]:
+        """Gives `body` an operation, and releases what that holds, however it ends."""
+        operation = Operation(fails_fast)
+        try:
+            try:
+                self._operations.add(operation)
+                if self.is_closed and body != self.close:
+                    raise ClosedError("the near cache is closed")
+                return (yield from body(operation, *arguments))
+            finally:
+                self._finish(operation)
+        except GeneratorExit:
+            # The garbage collector may be at work in a thread that holds the lock by right.
+            raise
+        except BaseException:
+            self.memory.unlock()
+            self._finish(operation)
+            raise
+
+    def _finish(self, operation: Operation) -> None:
+        operation.release()
+        self._retire(operation)
+        if self.health.is_down and not self.is_closed:
+            self.follower.want()
+            (self.follower.worker if self.options.has_room else self._watcher).ensure_running(clock())
+
+    def _retire(self, operation: Operation) -> None:
+        self._operations.discard(operation)
+        if self.is_closed and not self._operations:
+            self._is_drained.set()
+
+    def close(self, operation: Operation) -> Steps[None]:
+        operation.defer(self._shut)
+        is_first = not self.is_closed
+        self.is_closed = True
+        under_way = self._operations.copy()
+        self.memory.drop_all()
+        self._retire(operation)
+        yield Wait(self.options.timeout + self.patience, self._is_drained)
+        if is_first and (failed := sum(other.is_writing for other in under_way)):
+            raise UncertainError(f"{failed} write(s) that were under way at close() have not succeeded")
+
+    def _shut(self) -> None:
+        self.is_closed = True
+        self.memory.drop_all()
+        self.stop()
+
+    def stop(self) -> None:
+        self.is_stopped.set()
+        self.follower.stop()
+
+    def join_threads(self) -> None:
+        self.follower.worker.join()
+        self._watcher.join()
+
+    def read_many(self, operation: Operation, keys: Iterable[str], stale_for: float | None) -> Steps[list[Read]]:
         keys = checked_keys(keys)
-        stale_for = self.options.stale_for_or(stale_for)
+        stale_for = self.stale_for_or(stale_for)
         now = clock()
         reads = {key: Read(entry.value, "near") for key in keys if (entry := self.memory.hit(key, now))}
-        missing = [key for key in keys if key not in reads]
-        with self.operation(), self.turn(missing) as turn:
+        if missing := dict.fromkeys(key for key in keys if key not in reads):
+            turn = self.join(operation, Turn(missing, now))
             try:
-                if missing:
-                    has_stale = all(self.memory.stale(key, now, stale_for) for key in missing)
-                    requests = yield from self.begin(turn, has_fallback=has_stale, is_hurried=has_stale)
-                    reads |= {key: read for key in turn.keys if (read := self.known(key, turn))}
-                    entries = yield from self.fetch(requests, [key for key in turn.keys if key not in reads])
-                    reads |= {key: self.counted(Read(entry.value, "cluster")) for key, entry in entries.items()}
+                has_stale = all(self.memory.stale(key, now, stale_for) for key in missing)
+                requests = yield from self.begin(operation, turn, has_fallback=has_stale, is_hurried=has_stale)
+                reads |= {key: read for key in missing if (read := self.known(key, turn))}
+                entries = yield from self.fetch(operation, requests, [key for key in missing if key not in reads])
+                reads |= {key: self.counted(Read(entry.value, "cluster")) for key, entry in entries.items()}
             except UnavailableError:
-                for key in turn.keys:
+                for key in missing:
                     if not (read := reads.get(key) or self.stale(key, stale_for)):
                         raise
                     reads[key] = read
         return [reads[key] for key in keys]
 
-    def set_many(self, values: Mapping[str, Any], ttl: float | None) -> Steps[None]:
-        ttl = self.options.ttl_or(ttl)
-        yield from self._write([Write(key, encode(self.options.codec, values[key]), ttl) for key in checked_keys(values)])
+    def stale_for_or(self, stale_for: float | None) -> float:
+        stale_for = self.options.stale_for_or(stale_for)
+        self.memory.longest_stale_for = max(self.memory.longest_stale_for, stale_for)
+        return stale_for
 
-    def delete_many(self, keys: Iterable[str]) -> Steps[int]:
-        writes = [Write(key) for key in dict.fromkeys(checked_keys(keys))]
-        yield from self._write(writes)
-        return sum(write.has_removed for write in writes)
+    def warn(self, what: str, error: Exception) -> None:
+        """For a failure that no caller sees."""
+        self.memory.stats.errors += 1
+        if clock() >= self._warned + WARNING_INTERVAL:
+            self._warned = clock()
+            logger.warning("%s: %s", what, describe(error))
 
-    def execute(self, commands: Iterable[Command], keys: Iterable[str] | None) -> Steps[list[Any]]:
-        commands = list(commands)
-        if not all(map(is_command, commands)):
-            raise TypeError("a command must be a list or tuple of str, bytes and numbers")
-        with self.operation(), self.turn(None if keys is None else checked_keys(keys), is_write=True) as turn, self._writing(turn):
-            requests = yield from self.begin(turn)
-            try:
-                replies = yield from requests.send_unrepeatable(commands)
-            finally:
-                if keys is None:
-                    self.memory.drop_all()
-            return [checked(reply, command[0]) for command, reply in zip(commands, replies)]
+    def busy_keys(self) -> list[str]:
+        return list(self._turns.queues)
 
-    def close(self) -> Steps[None]:
+    def join(self, operation: Operation, turn: Turn) -> Turn:
+        """A write drops its keys at the call, so that later reads queue up, and at its end, for the fetches and loads beside it."""
+        operation.defer(self.leave, turn)
         with self.memory.lock:
-            is_first = not self.is_closed
-            self.is_closed = True
-            self.memory.drop_all()
-            if not self._operations:
-                self._is_drained.set()
-        try:
-            yield Wait(self.options.timeout + self.patience, self._is_drained)
-        finally:
-            self.stop.set()
-        if is_first and self._unfinished_writes:
-            raise UncertainError(f"{self._unfinished_writes} write(s) that were under way at close() have not succeeded")
-
-    def join_threads(self) -> None:
-        for thread in (self.follower, self._reporter):
-            if thread.is_alive():
-                thread.join(MAX_JOIN)
-
-    @contextmanager
-    def operation(self) -> Iterator[None]:
-        """Accepts a call, which `close` then waits for."""
-        with self.memory.lock:
-            if self.is_closed:
-                raise ClosedError("the near cache is closed")
-            if self.follower.ident is None:
-                self.follower.start()
-                self._reporter.start()
-            self._operations += 1
-        try:
-            yield
-        finally:
-            with self.memory.lock:
-                self._operations -= 1
-                if self.is_closed and not self._operations:
-                    self._is_drained.set()
-
-    @contextmanager
-    def turn(self, keys: Sequence[str] | None, *, is_write: bool = False) -> Iterator[Turn]:
-        """With None, the turn follows all that are under way."""
-        with self.memory.lock:
-            turn = Turn(dict.fromkeys(self._turns.queues if keys is None else keys), is_write, clock())
             self._turns.join(turn)
-        try:
-            yield turn
-        finally:
-            with self.memory.lock:
-                self._turns.leave(turn)
+            if turn.is_write:
+                self.memory.drop(turn.keys)
+        return turn
 
-    def begin(self, turn: Turn, *, has_fallback: bool = False, is_hurried: bool = False) -> Steps[Requests]:
-        """Waits for the first subscription, and for the turn."""
-        if not self.follower.has_tried.done():
-            yield Wait(self.options.timeout / 2, self.follower.has_tried)
-        if refusal := self.follower.refusal:
-            raise ConfigurationError(refusal)
-        if has_fallback and self.follower.is_cluster_down:
+    def end_write(self, turn: Turn) -> None:
+        with self.memory.lock:
+            self.memory.drop((key for key in turn.keys if key not in turn.successors), is_own_write=True)
+            self._turns.end_write(turn)
+
+    def leave(self, turn: Turn) -> None:
+        with self.memory.lock:
+            if turn.is_write:
+                self.end_write(turn)
+            self._turns.leave(turn)
+
+    def wake(self, keys: Iterable[str]) -> None:
+        """Resumes a paused stream, if it could keep one of the keys."""
+        if any(map(self.stream.hears, keys)):
+            self.follower.want()
+
+    def begin(self, operation: Operation, turn: Turn, *, has_fallback: bool = False, is_hurried: bool = False) -> Steps[Requests]:
+        """Waits for the stream, and for the turn."""
+        if self.options.has_room and not self.is_stopped.is_set and self.follower.worker.ensure_running(clock()):
+            yield from self._await_stream(turn)
+        elif not self._is_server_checked and not self.health.is_down:
+            self._is_server_checked = yield from check_server(self._nodes, self.patience)
+        if (has_fallback or operation.fails_fast) and not self.health.admits_request(clock()):
             raise UnavailableError("the cluster is down")
         deadline = turn.called + (self.patience if is_hurried else self.options.timeout)
-        if turn.blockers:
+        if not turn.is_due.is_set:
             yield Wait(deadline - clock(), turn.is_due)
-        if turn.blockers:
+        if not turn.is_due.is_set:
             raise UnavailableError("the cluster has not answered the earlier calls for this key in time")
-        return Requests(self._nodes, deadline, self.patience, may_retry=not self.follower.is_cluster_down)
+        with self.memory.lock:
+            turn.is_started = True
+        return Requests(self._nodes, self.health, turn.called, deadline, self.patience, may_retry=not self.health.is_down)
+
+    def _await_stream(self, turn: Turn) -> Steps[None]:
+        follower = self.follower
+        if not follower.has_tried.is_set and not self.health.is_down:
+            yield Wait(self.options.timeout / 2, follower.has_tried)
+        if refusal := follower.refusal:
+            raise ConfigurationError(refusal)
+        if not turn.is_write:
+            self.wake(turn.keys)
+            if not follower.has_resumed.is_set and any(map(self.memory.holds, turn.keys)):
+                yield Wait(self.options.max_resume_wait, follower.has_resumed)
 
     def known(self, key: str, turn: Turn, *, must_exist: bool = False) -> Read | None:
         """What the turns before this one have found."""
@@ -172,28 +213,38 @@ class Engine:
             setattr(self.memory.stats, read.source, getattr(self.memory.stats, read.source) + 1)
         return read
 
-    def fetch(self, requests: Requests, keys: list[str]) -> Steps[dict[str, Entry]]:
-        """The caller has the keys' turn. STATUS tells which changes the replies include, so that a late push drops nothing."""
+    def mark(self, operation: Operation, key: str) -> Mark:
+        mark = Mark(key)
+        operation.defer(self.memory.unmark, mark)
+        self.memory.mark(mark)
+        return mark
+
+    def fetch(self, operation: Operation, requests: Requests, keys: list[str]) -> Steps[dict[str, Entry]]:
+        """The caller is the first in the keys' queues. STATUS tells which changes the replies include, so a late push drops nothing."""
         entries = {}
         for batch in groups(keys, KEYS_PER_REQUEST):
-            marks = [self.memory.mark(key) for key in batch]
-            try:
-                reads = [(command, key) for key in batch for command in ("VERSION", "GET", "PTTL")]
+            marks = [self.mark(operation, key) for key in batch]
+            reads = [(command, key) for key in batch for command in ("VERSION", "GET", "PTTL")]
+            heads = {}
+            if any(map(self.stream.hears, batch)):
                 status, *replies = yield from requests.send([("INVALIDATIONS", "STATUS"), *reads])
                 logs = [dict(groups(fields, 2)) for fields in checked(status, "INVALIDATIONS")[1::2]]
                 heads = {log[b"lineage"]: log[b"head"] for log in logs}
-                for mark, reply in zip(marks, groups(replies, 3)):
-                    entries[mark.key] = self._keep(mark, reply, heads, requests.sent)
-            finally:
-                for mark in marks:
-                    self.memory.unmark(mark)
+            else:
+                replies = yield from requests.send(reads)
+            for mark, reply in zip(marks, groups(replies, 3)):
+                entries[mark.key] = self._keep(mark, reply, heads, requests.sent)
+                self.memory.unmark(mark)
         return entries
 
-    def read_back(self, keys: list[str]) -> Steps[None]:
+    def read_back(self, operation: Operation, turn: Turn, keys: list[str]) -> Steps[None]:
         """Only a fetch makes an entry. After a write it lets the next read hit, and gives stale serving its value."""
-        requests = Requests(self._nodes, clock() + self.patience, self.patience, may_retry=False)
+        with self.memory.lock:
+            keys = [key for key in keys if self.stream.hears(key) and self._turns.is_first(turn, key) and self._may_keep(key)]
+        self.wake(keys)
+        now = clock()
         with suppress(NearCacheError):
-            yield from self.fetch(requests, [key for key in keys if self.options.max_entries and self._may_keep(key)])
+            yield from self.fetch(operation, Requests(self._nodes, self.health, now, now + self.patience, self.patience, False), keys)
 
     def _may_keep(self, key: str) -> bool:
         return not self.is_closed and not self._turns.queues[key].writes
@@ -219,36 +270,6 @@ class Engine:
             self.memory.keep(mark, entry, clock())
             self._turns.queues[mark.key].fetched = entry
         return entry
-
-    def _write(self, writes: list[Write]) -> Steps[None]:
-        with self.operation(), self.turn([write.key for write in writes], is_write=True) as turn:
-            with self._writing(turn):
-                requests = yield from self.begin(turn)
-                yield from write_all(requests, writes)
-            yield from self.read_back([write.key for write in writes if write.data is not None])
-
-    @contextmanager
-    def _writing(self, turn: Turn) -> Iterator[None]:
-        """Drops the keys at the call, so that later reads queue up, and at the end, for the loads that earlier turns have begun."""
-        is_done = False
-        with self.memory.lock:
-            self.memory.drop(turn.keys)
-            self._unfinished_writes += 1
-        try:
-            yield
-            is_done = True
-        finally:
-            with self.memory.lock:
-                self.memory.drop(turn.keys, is_own_write=True)
-                self._turns.end_write(turn)
-                if is_done or not self.is_closed:
-                    self._unfinished_writes -= 1
-
-
-def is_command(words: object) -> bool:
-    if not isinstance(words, list | tuple) or not words:
-        return False
-    return all(isinstance(word, str | bytes | int | float) and not isinstance(word, bool) for word in words)
 
 
 def checked_keys(keys: Iterable[str]) -> list[str]:

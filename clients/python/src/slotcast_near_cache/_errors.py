@@ -2,6 +2,8 @@
 
 import logging
 
+import redis
+
 logger = logging.getLogger("slotcast_near_cache")
 
 
@@ -31,3 +33,13 @@ class DecodeError(NearCacheError):
 
 class ClosedError(NearCacheError):
     """The call came after `close`."""
+
+
+def describe(error: BaseException) -> str:
+    """For logs. Keys hold session ids, and may be in the text of a loader's, a codec's or a server's error: so mostly types are named."""
+    name = type(error).__name__
+    if isinstance(error, NearCacheError) and error.__cause__:
+        return f"{name} from {describe(error.__cause__)}"
+    if isinstance(error, UnavailableError | ConfigurationError | redis.ConnectionError | redis.TimeoutError):
+        return f"{name}: {error}"
+    return name

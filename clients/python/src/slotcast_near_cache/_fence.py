@@ -6,6 +6,7 @@ and does nothing once any later write has changed that. For the same reason it m
 
 import math
 from dataclasses import dataclass
+from typing import Any
 
 from redis.exceptions import OutOfMemoryError, ResponseError
 
@@ -64,7 +65,7 @@ def write_all(requests: Requests, writes: list[Write]) -> Steps[None]:
                 yield from write_contended(requests, write)
     except UnavailableError as error:
         if may_have_written:
-            raise UncertainError(f"the write of {writes[0].key!r} may have taken effect: {error}") from error
+            raise UncertainError(f"the write may have taken effect: {error}") from error
         raise
 
 
@@ -89,13 +90,26 @@ def write_versions(requests: Requests, writes: list[Write], versions: list[bytes
     return conflicts
 
 
-def write_contended(requests: Requests, write: Write) -> Steps[None]:
+def write_absent(requests: Requests, write: Write) -> Steps[bool]:
+    """Like SET NX. It is never sent twice, because a second request could not tell whose value it has found."""
+    for _ in range(MAX_CONFLICTS):
+        [version] = yield from requests.send([("VERSION", write.key)])
+        if b"-absent-" not in checked(version, write.key):
+            return False
+        [reply] = yield from requests.send([write.fenced(version)], may_repeat=False)
+        if checked(reply, write.key):
+            return True
+    return (yield from write_contended(requests, write, "NX")) is not None
+
+
+def write_contended(requests: Requests, write: Write, *condition: str) -> Steps[Any]:
+    """Returns the command's reply."""
     for attempt in range(MAX_CONFLICTS):
         asked = clock()
         [time] = yield from requests.send([("EVAL", BEFORE_DEADLINE, 1, write.key, 0)])
         grace = 2 * (clock() - asked) + GRACE * 2**attempt
         over = clock() + grace
-        command = write.plain()
+        command = (*write.plain(), *condition)
         # A user who may not run the script writes without a fence, as in the other near caches.
         if not isinstance(time, ResponseError):
             command = ("EVAL", BEFORE_DEADLINE, 1, write.key, time[0] + int(grace * 1000), *command)
@@ -107,5 +121,5 @@ def write_contended(requests: Requests, write: Write) -> Steps[None]:
             raise
         if not isinstance(checked(reply, write.key), list):
             write.has_removed |= reply == 1
-            return
+            return reply
     raise UnavailableError("the key keeps changing, and each request came after its deadline")

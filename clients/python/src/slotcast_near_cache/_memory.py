@@ -4,12 +4,16 @@
 2. A change removes the entry and spoils the marks (`invalidate`, `drop`, `drop_where`).
 3. Keep a reply only if its mark is intact (`keep`).
 4. Serve an entry only within its TTL, and while its shard's log is confirmed (`hit`, `confirm`).
+
+A signal handler may interrupt a caller anywhere, so each change leaves a safe state after every instruction.
 """
 
+import dataclasses
 import math
 import threading
 from collections import OrderedDict, deque
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -30,6 +34,8 @@ class Log:
     # Every change before this time has been heard; NEVER until the present subscription has caught up.
     confirmed: float = NEVER
     trusted_until: float = NEVER
+    # The same, but a pause of the stream does not end it early.
+    stale_from: float = NEVER
 
 
 # Stands for the log of a key whose changes this cache does not hear.
@@ -79,10 +85,31 @@ class Memory:
     def __init__(self, options: Options) -> None:
         self.lock = threading.RLock()
         self.stats = Stats()
+        self.longest_stale_for = options.stale_for
         self._options = options
+        # The entries' sizes together. None while they change, and after an interrupted change.
+        self._bytes: int | None = 0
         self._entries: OrderedDict[str, Entry] = OrderedDict()
         self._marks: dict[str, list[Mark]] = {}
         self._hits: deque[str] = deque()
+
+    def unlock(self) -> None:
+        """Gives up the lock, if an exception has left it with this thread."""
+        with suppress(RuntimeError):
+            while True:
+                self.lock.release()
+
+    def snapshot(self) -> Stats:
+        return dataclasses.replace(self.stats, entries=len(self._entries), bytes=self._size())
+
+    def holds(self, key: str) -> bool:
+        return key in self._entries
+
+    def needs_stream(self, now: float) -> bool:
+        """Fetches and loads watch their keys. A value that may be served as stale must be heard of before an outage begins."""
+        with self.lock:
+            values = filter(None, map(self._last_value, self._entries)) if self.longest_stale_for else ()
+            return bool(self._marks) or any(now < value.expires + self.longest_stale_for for value in values)
 
     def hit(self, key: str, now: float, must_exist: bool = False) -> Entry | None:
         """Takes no lock. `is_current` is read last, because the stream removes entries before it extends the trust."""
@@ -93,8 +120,8 @@ class Memory:
             if must_exist:
                 return None
         elif not entry.is_hit_queued and len(self._hits) < self._options.max_entries:
-            entry.is_hit_queued = True
             self._hits.append(key)
+            entry.is_hit_queued = True
         entry.is_used = True
         self.stats.near += 1
         return entry
@@ -103,26 +130,26 @@ class Memory:
         """The last value, if it is merely expired or unconfirmed, and has not been so for longer than `stale_for`."""
         with self.lock:
             entry = self._last_value(key)
-            if entry and stale_for and now < min(entry.expires, entry.log.trusted_until) + stale_for:
+            if entry and stale_for and now < min(entry.expires, entry.log.stale_from) + stale_for:
                 self._entries[key].is_used = True
                 return entry
             return None
 
     def confirm(self, log: Log, time: float) -> None:
         log.confirmed = max(log.confirmed, time)
-        log.trusted_until = max(log.trusted_until, time + self._options.max_staleness)
+        log.stale_from = max(log.stale_from, time + self._options.max_staleness)
+        log.trusted_until = log.stale_from
 
-    def mark(self, key: str) -> Mark:
-        mark = Mark(key)
+    def mark(self, mark: Mark) -> None:
         with self.lock:
-            self._marks.setdefault(key, []).append(mark)
-        return mark
+            self._marks.setdefault(mark.key, []).append(mark)
 
     def unmark(self, mark: Mark) -> None:
         with self.lock:
-            self._marks[mark.key].remove(mark)
-            if not self._marks[mark.key]:
-                del self._marks[mark.key]
+            if others := [other for other in self._marks.get(mark.key, ()) if other is not mark]:
+                self._marks[mark.key] = others
+            else:
+                self._marks.pop(mark.key, None)
 
     def keep(self, mark: Mark, entry: Entry, now: float) -> None:
         """Even a reply that is not kept ends the older entry, or the next read would go back to that."""
@@ -139,24 +166,26 @@ class Memory:
             if entry.is_current or entry.expired:
                 self._insert(mark.key, entry)
 
-    def invalidate(self, log: Log, key: str, index: int, now: float) -> None:
+    def invalidate(self, log: Log, key: str, index: int, now: float, is_expiry: bool | None = None) -> None:
+        """`is_expiry` is None if the server gives no reason."""
         with self.lock:
             self.stats.invalidations += 1
             entry = self._entries.get(key)
             last = self._last_value(key)
-            is_expiry = False
+            has_expired = False
             if last and not last.includes(log, index):
-                # The log gives no reasons: the first change after the TTL is taken for the server's removal of the key.
-                is_expiry = last.expires <= now <= log.confirmed + self._options.max_expiry_lag and not last.has_heard_expiry
+                # Without a reason, the first change after the TTL is taken for the server's removal of the key.
+                guess = last.expires <= now <= log.confirmed + self._options.max_expiry_lag and not last.has_heard_expiry
+                has_expired = guess if is_expiry is None else is_expiry
                 last.has_heard_expiry = True
-                if not is_expiry:
+                if not has_expired:
                     self._remove(key)
             if entry and not entry.includes(log, index):
                 entry.is_current = False
-                if not is_expiry:
+                if not has_expired:
                     self._remove(key)
             for mark in self._marks.get(key, ()):
-                mark.changes[log] = index
+                mark.changes[log] = max(index, mark.changes.get(log, index))
 
     def drop(self, keys: Iterable[str], *, is_own_write: bool = False) -> None:
         with self.lock:
@@ -182,6 +211,13 @@ class Memory:
         with self.lock:
             self.drop([*self._entries, *self._marks])
 
+    def drop_keys(self, is_changed: Callable[[str], object], *, is_own_write: bool = False) -> None:
+        with self.lock:
+            self.drop(filter(is_changed, [*self._entries, *self._marks]), is_own_write=is_own_write)
+
+    def has_hits(self) -> bool:
+        return bool(self._hits)
+
     def take_hits(self, limit: int) -> list[str]:
         """The keys whose hits have waited longest for a report."""
         keys = [self._hits.popleft() for _ in range(min(limit, len(self._hits)))]
@@ -199,7 +235,7 @@ class Memory:
         if entry.size > self._options.max_bytes or not self._options.max_entries:
             return
         chances = len(self._entries)
-        while self.stats.entries >= self._options.max_entries or self.stats.bytes + entry.size > self._options.max_bytes:
+        while len(self._entries) >= self._options.max_entries or self._size() + entry.size > self._options.max_bytes:
             oldest_key, oldest = next(iter(self._entries.items()))
             if oldest.is_used and chances:
                 chances -= 1
@@ -208,12 +244,19 @@ class Memory:
             else:
                 self._remove(oldest_key)
                 self.stats.evictions += 1
+        size = self._size()
+        self._bytes = None
         self._entries[key] = entry
-        self.stats.entries += 1
-        self.stats.bytes += entry.size
+        self._bytes = size + entry.size
 
     def _remove(self, key: str) -> None:
-        if entry := self._entries.pop(key, None):
+        if entry := self._entries.get(key):
             entry.is_current = False
-            self.stats.entries -= 1
-            self.stats.bytes -= entry.size
+            size = self._size()
+            self._bytes = None
+            del self._entries[key]
+            self._bytes = size - entry.size
+
+    def _size(self) -> int:
+        size = self._bytes
+        return sum(entry.size for entry in list(dict.values(self._entries))) if size is None else size

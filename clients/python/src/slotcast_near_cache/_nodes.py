@@ -1,5 +1,6 @@
 """The addresses, and which of them is in use."""
 
+import random
 from collections.abc import Sequence
 from typing import Any
 
@@ -11,6 +12,11 @@ from ._errors import ConfigurationError
 
 # redis-py's own retries would repeat writes, and its health checks would take a push for their reply.
 RESERVED_OPTIONS = {"decode_responses", "encoding", "health_check_interval", "protocol", "retry", "retry_on_error", "retry_on_timeout"}
+# The longest pause before a new connection grows by so many seconds with each failure.
+RECONNECT_PAUSE = 0.1
+MAX_RECONNECT_PAUSE = 0.75
+# The application may have seeded `random`, and forks may share its state.
+CHANCE = random.SystemRandom()
 
 
 class Nodes:
@@ -22,6 +28,9 @@ class Nodes:
         self._settings = [settings_of(address, options) for address in ([addresses] if isinstance(addresses, str) else addresses)]
         if not self._settings:
             raise ConfigurationError("at least one address is needed")
+        self.database: int = self._settings[0]["db"]
+        if any(settings["db"] != self.database for settings in self._settings):
+            raise ConfigurationError("all addresses must name the same database")
         for route in range(len(self)):
             try:
                 self.connection(route, timeout=1)
@@ -30,6 +39,10 @@ class Nodes:
 
     def __len__(self) -> int:
         return len(self._settings)
+
+    def shuffle(self) -> None:
+        """Each process has its own order, so a fleet spreads over the nodes, also when one dies."""
+        self._settings = CHANCE.sample(self._settings, len(self))
 
     def leave(self, route: int) -> None:
         self.route = max(self.route, route + 1)
@@ -49,6 +62,11 @@ class Nodes:
         return kind(**settings, protocol=2)
 
 
+def reconnect_pause(failures: int, chance: float) -> float:
+    """`chance`, from 0 to 1, keeps the processes that have lost one node from arriving at the others together."""
+    return chance * min((failures + 1) * RECONNECT_PAUSE, MAX_RECONNECT_PAUSE)
+
+
 def settings_of(address: str, options: dict[str, Any]) -> dict[str, Any]:
     url = address if "://" in address else f"redis://{address}"
     try:
@@ -64,8 +82,15 @@ def settings_of(address: str, options: dict[str, Any]) -> dict[str, Any]:
     if settings["ssl"]:
         # Before version 6, redis-py would accept a certificate for any name.
         settings.setdefault("ssl_check_hostname", settings.get("ssl_cert_reqs", "required") not in (None, 0, "none"))
-    if database := int(settings.pop("db", 0)):
-        raise ConfigurationError(f"the near cache uses database 0, not {database}: keep applications apart by a prefix in their keys")
+    settings["db"] = database_of(settings.get("db", 0))
+    if database_of(options.get("db", settings["db"])) != settings["db"]:
+        raise ConfigurationError(f"an address names database {settings['db']}, and the option db another: remove one of them")
     if reserved := RESERVED_OPTIONS & settings.keys():
         raise ConfigurationError(f"the near cache sets these options itself: {', '.join(sorted(reserved))}")
     return settings
+
+
+def database_of(number: object) -> int:
+    if not str(number).isdecimal():
+        raise ConfigurationError(f"db must be a whole number from 0, not {number!r}")
+    return int(str(number))

@@ -10,6 +10,7 @@ MIN_STALENESS = 0.1
 MIN_PATIENCE = 0.25
 MIN_SILENCE = 1.0
 MIN_EXPIRY_LAG = 0.7
+MAX_PROOF_INTERVAL = 1.0
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -37,6 +38,20 @@ class Options:
             raise ValueError(f"max_staleness must be at least {MIN_STALENESS} seconds")
 
     @property
+    def has_room(self) -> bool:
+        return bool(self.max_entries and self.max_bytes)
+
+    @property
+    def proof_interval(self) -> float:
+        """How often the stream is confirmed. That also finds a silent node, so it has a limit of its own."""
+        return min(self.max_staleness / 4, MAX_PROOF_INTERVAL)
+
+    @property
+    def max_resume_wait(self) -> float:
+        """How long a read waits for a paused stream to catch up, before it asks the cluster."""
+        return self.patience / 4
+
+    @property
     def patience(self) -> float:
         """How long a request waits for a silent node. That leaves time to try others."""
         return max(self.timeout / 5, MIN_PATIENCE)
@@ -48,7 +63,7 @@ class Options:
 
     @property
     def max_expiry_lag(self) -> float:
-        """A stream that lags by more may merge a delete with an expiry, or report one from before it."""
+        """Where the server gives no reasons, a stream that lags by more may merge a delete with an expiry, or report an earlier one."""
         return max(self.max_staleness / 3, MIN_EXPIRY_LAG)
 
     def ttl_or(self, ttl: float | None) -> float:

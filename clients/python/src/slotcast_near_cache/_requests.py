@@ -4,9 +4,10 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from redis.exceptions import ClusterDownError, ResponseError, TryAgainError
+from redis.exceptions import ResponseError
 
 from ._errors import RefusedError, UnavailableError, UncertainError
+from ._health import Health
 from ._nodes import Nodes
 from ._steps import Command, Send, Steps, Wait, clock
 
@@ -18,6 +19,8 @@ KEYS_PER_REQUEST = 256
 @dataclass
 class Requests:
     nodes: Nodes
+    health: Health
+    called: float
     deadline: float
     # How long the first attempt waits for a node. Later ones wait longer, in case the cluster is only slow.
     patience: float
@@ -27,50 +30,43 @@ class Requests:
     # When the last attempt began.
     sent: float = 0
 
-    def send(self, commands: Sequence[Command]) -> Steps[list[Any]]:
-        """For commands that may be executed twice. The deadline limits only repeats, so a burst of calls does not fail by queueing."""
+    def send(self, commands: Sequence[Command], *, may_repeat: bool = True) -> Steps[list[Any]]:
+        """The deadline limits only further attempts, so a burst of calls does not fail by queueing.
+
+        Commands that must not be executed twice go to another node only while they have not left.
+        """
         began = clock()
         seconds = self.patience
         pause = RETRY_PAUSE
         self.has_lost_replies = False
         while True:
+            route = self.nodes.route
             try:
-                return (yield from self.send_once(commands, seconds))
+                if may_repeat:
+                    return (yield from self.send_once(commands, seconds))
+                return (yield from self.send_once(commands, max(self.deadline - clock(), self.patience), ping_seconds=seconds))
             except UnavailableError as error:
                 self.has_lost_replies |= isinstance(error, UncertainError)
                 now = clock()
                 seconds = min(max(self.patience, now - began), self.deadline - now - pause)
+                self.health.on_failure(self.called, now if seconds > 0 else max(now, self.deadline), self.nodes.address(route), error)
+                if self.has_lost_replies and not may_repeat:
+                    raise
                 if seconds <= 0 or not self.may_retry:
                     raise UnavailableError(f"the cluster has not answered in time ({error})") from error
             yield Wait(pause)
             pause = min(2 * pause, MAX_RETRY_PAUSE)
 
-    def send_unrepeatable(self, commands: Sequence[Command]) -> Steps[list[Any]]:
-        """Finds a live node by a request that may be repeated, and looks for another only while the commands have not left."""
-        while True:
-            yield from self.send([("PING",)])
-            try:
-                return (yield from self.send_once(commands, max(self.deadline - clock(), self.patience)))
-            except UnavailableError as error:
-                if isinstance(error, UncertainError) or clock() >= self.deadline:
-                    raise
-
-    def send_once(self, commands: Sequence[Command], seconds: float) -> Steps[list[Any]]:
+    def send_once(self, commands: Sequence[Command], seconds: float, ping_seconds: float | None = None) -> Steps[list[Any]]:
         route = self.nodes.route
         self.sent = clock()
         try:
-            replies: list[Any] = yield Send(route, commands, seconds)
-            for reply in replies:
-                if isinstance(reply, ResponseError) and is_transient(reply):
-                    raise UncertainError(f"{self.nodes.address(route)}: {reply}")
+            replies: list[Any] = yield Send(route, commands, seconds, ping_seconds)
         except UnavailableError:
             self.nodes.leave(route)
             raise
+        self.health.on_success(clock())
         return replies
-
-
-def is_transient(error: ResponseError) -> bool:
-    return isinstance(error, ClusterDownError | TryAgainError) or str(error).startswith(("UNCERTAIN ", "BUSY "))
 
 
 def checked(reply: Any, subject: object) -> Any:

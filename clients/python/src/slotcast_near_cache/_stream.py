@@ -19,6 +19,14 @@ class Stream:
         self._memory = memory
         self._prefixes: tuple[bytes, ...] = ()
 
+    def hears(self, key: str) -> bool:
+        return key.encode().startswith(self._prefixes)
+
+    def distrust(self) -> None:
+        """Ends all hits until the next heartbeat."""
+        for log in self.logs.values():
+            log.trusted_until = NEVER
+
     def log_of(self, key: bytes, version: bytes) -> Log:
         """The caller holds the memory's lock."""
         if not key.startswith(self._prefixes):
@@ -37,8 +45,8 @@ class Stream:
         with self._memory.lock:
             self._memory.stats.subscriptions += 1
             if prefixes != self._prefixes:
+                self._memory.drop_keys(lambda key: not (self.hears(key) and key.encode().startswith(prefixes)))
                 self._prefixes = prefixes
-                self._memory.drop_all()
             for shard in self.logs.keys() - shards.keys():
                 self._forget(shard)
             for shard, (status, lineage, index, *_) in shards.items():
@@ -47,14 +55,21 @@ class Stream:
             for log in self.logs.values():
                 log.confirmed = NEVER
 
-    def on_keys(self, push: list[Any], now: float) -> None:
-        _, shard, lineage, start, end, changes = push
+    def on_keys(self, push: list[Any], now: float) -> bool:
+        """Says whether a key may have been evicted."""
+        kind, shard, lineage, start, end, changes = push
         log = self._log_at(shard, lineage, start)
         if log is None:
             raise UnavailableError(f"the invalidations of shard {shard} have a gap")
-        for key, index in groups(changes, 2):
-            self._memory.invalidate(log, key.decode(errors="surrogateescape"), index, now)
+        if kind == b"inv":
+            reasons = [(key, index, b"unknown") for key, index in groups(changes, 2)]
+        else:
+            reasons = [(key, index, reason) for key, index, _, reason in groups(changes, 4)]
+        for key, index, reason in reasons:
+            is_expiry = None if reason == b"unknown" else reason == b"expired"
+            self._memory.invalidate(log, key.decode(errors="surrogateescape"), index, now, is_expiry)
         log.index = end
+        return any(reason in (b"evicted", b"unknown") for *_, reason in reasons)
 
     def on_slots(self, push: list[Any]) -> None:
         _, shard, lineage, end, _, ranges, reason = push
@@ -80,6 +95,7 @@ class Stream:
             if old and old.lineage == lineage:
                 log.confirmed = old.confirmed
                 log.trusted_until = old.trusted_until
+                log.stale_from = old.stale_from
 
     def _forget(self, shard: int) -> Log | None:
         """Spoils all marks, because a fetch learns its shard only from the reply."""

@@ -1,10 +1,8 @@
 """The cache for threads: each caller carries out the steps of its own operation."""
 
-import concurrent.futures
 import inspect
 import time
 from collections.abc import Callable, Iterable, Mapping
-from contextlib import closing, suppress
 from typing import Any
 
 from ._base import BaseCache
@@ -23,7 +21,7 @@ class NearCache(BaseCache):
 
     def get_many(self, keys: Iterable[str]) -> list[Any]:
         """A value or None for each key, in their order."""
-        return [read.value for read in self._run(self._here().read_many(keys, None))]
+        return [read.value for read in self._run(self._here().read_many, keys, None)]
 
     def get_or_load(self, key: str, loader: Callable[[], Any], *, ttl: float | None = None, stale_for: float | None = None) -> Any:
         """The key's value. If the cluster has none either, stores what `loader()` returns."""
@@ -33,7 +31,7 @@ class NearCache(BaseCache):
         """Like `get`, or with a loader like `get_or_load`, and also says where the value came from."""
         if entry := self._memory.hit(key, clock(), loader is not None):
             return Read(entry.value, "near")
-        return self._run(self._loads_here().read(key, loader, ttl, stale_for))
+        return self._run(self._loads_here().read, key, loader, ttl, stale_for)
 
     def set(self, key: str, value: Any, *, ttl: float | None = None) -> None:
         """Writes the value to the cluster."""
@@ -41,7 +39,7 @@ class NearCache(BaseCache):
 
     def set_many(self, values: Mapping[str, Any], *, ttl: float | None = None) -> None:
         """Like `set` for each key, in shared round trips. It is not atomic."""
-        self._run(self._here().set_many(values, ttl))
+        self._run(self._writes_here().set_many, values, ttl)
 
     def delete(self, key: str) -> bool:
         """Removes the key everywhere, and says whether it existed. Loads that are under way will not be stored."""
@@ -49,11 +47,11 @@ class NearCache(BaseCache):
 
     def delete_many(self, keys: Iterable[str]) -> int:
         """Like `delete` for each key. Returns how many existed."""
-        return self._run(self._here().delete_many(keys))
+        return self._run(self._writes_here().delete_many, keys)
 
     def execute(self, commands: Iterable[Command], *, keys: Iterable[str] | None) -> list[Any]:
         """Sends commands that change `keys` (None: any key) at most once and without a fence. Returns their RESP2 replies."""
-        return self._run(self._here().execute(commands, keys))
+        return self._run(self._writes_here().execute, commands, keys)
 
     def cached(
         self, name: str | None = None, *, key: Callable[..., str] | None = None, ttl: float | None = None, stale_for: float | None = None
@@ -76,7 +74,7 @@ class NearCache(BaseCache):
     def close(self) -> None:
         """Refuses new calls, waits for those under way, and disconnects. Raises `UncertainError` if a write among them fails."""
         try:
-            self._run(self._here().close())
+            self._run(self._here().close)
         finally:
             self._pool.close()
             self._engine.join_threads()
@@ -91,27 +89,31 @@ class NearCache(BaseCache):
         super()._start()
         self._pool = Pool(self._nodes, self._engine.patience)
 
-    def _run(self, steps: Steps[T]) -> T:
-        with closing(steps):
-            try:
-                step = next(steps)
-                while True:
-                    try:
-                        result = self._perform(step)
-                    except Exception as error:  # noqa: BLE001 - the operation decides
-                        step = steps.throw(error)
-                    else:
-                        step = steps.send(result)
-            except StopIteration as end:
-                return end.value
+    def _run(self, body: Callable[..., Steps[T]], *arguments: Any, fails_fast: bool = False) -> T:
+        steps = self._engine.run(body, *arguments, fails_fast=fails_fast)
+        try:
+            return self._carry_out(steps)
+        finally:
+            steps.close()
+
+    def _carry_out(self, steps: Steps[T]) -> T:
+        try:
+            step = next(steps)
+            while True:
+                try:
+                    result = self._perform(step)
+                except Exception as error:  # noqa: BLE001 - the operation decides
+                    step = steps.throw(error)
+                else:
+                    step = steps.send(result)
+        except StopIteration as end:
+            return end.value
 
     def _perform(self, step: Step) -> Any:
         if isinstance(step, Send):
             return self._pool.send(step)
         if isinstance(step, Call):
-            with step.enclosing():
-                return step.loader()
+            return step.invoke()
         if step.signal is None:
             return time.sleep(max(step.seconds, 0))
-        with suppress(concurrent.futures.TimeoutError):
-            return step.signal.result(max(step.seconds, 0))
+        return step.signal.wait(step.seconds)

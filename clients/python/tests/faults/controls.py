@@ -5,12 +5,13 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 import scenarios
+from slotcast_near_cache._memory import Mark
 from slotcast_near_cache._steps import clock
 
 
 class Control(NamedTuple):
     rule: str
-    # A method of the engine or of one of its parts, and what runs instead. That gets the method, then its arguments.
+    # A method of one of the engine's parts or of the cache's writes, and what runs instead. That gets the method, then its arguments.
     method: str
     replacement: Callable
     fault: Callable
@@ -18,14 +19,15 @@ class Control(NamedTuple):
 
     def remove_from(self, cache):
         part, _, name = self.method.rpartition(".")
-        owner = getattr(cache._engine, part) if part else cache._engine
+        owner = cache._writes if part == "writes" else getattr(cache._engine, part)
         method = getattr(owner, name)
         setattr(owner, name, lambda *arguments: self.replacement(method, *arguments))
 
 
 def mark_after_fetch(keep, mark, *rest):
     memory = keep.__self__
-    late = memory.mark(mark.key)
+    late = Mark(mark.key)
+    memory.mark(late)
     keep(late, *rest)
     memory.unmark(late)
 
@@ -34,8 +36,8 @@ def ignore(*_):
     """The cache does not hear of the push."""
 
 
-def write_unnoticed(set_many, values, _ttl):
-    return set_many.__self__.execute([("SET", key, value) for key, value in values.items()], [])
+def write_unnoticed(set_many, operation, values, _ttl):
+    return set_many.__self__.execute(operation, [("SET", key, value) for key, value in values.items()], [])
 
 
 def keep_any_reply(keep, mark, *rest):
@@ -65,7 +67,7 @@ NO_BOUND = Control("rule 4: serve only while confirmed", "memory.confirm", trust
 CONTROLS = [
     Control("rule 1: mark before the fetch", "memory.keep", mark_after_fetch, scenarios.overtaken_replies),
     Control("rule 2: drop a changed key", "memory.invalidate", ignore, scenarios.killed_leader),
-    Control("rule 2: drop a key at an own write", "set_many", write_unnoticed, scenarios.slow_streams, "back"),
+    Control("rule 2: drop a key at an own write", "writes.set_many", write_unnoticed, scenarios.slow_streams, "back"),
     Control("rule 3: keep a reply only under its mark", "memory.keep", keep_any_reply, scenarios.overtaken_replies),
     NO_BOUND,
     Control("rule 4: count a heartbeat's transit", "stream.on_heartbeat", ignore_transit, scenarios.slow_streams),

@@ -7,7 +7,7 @@ from proxy import Proxy
 
 PAUSE = 0.02
 # Per pause. That is less than the heartbeats alone take, so a slow stream falls ever further behind, and is never silent.
-SLOW_BYTES = 12
+SLOW_BYTES = 2
 
 
 class Relay(Proxy):
@@ -20,7 +20,7 @@ class Relay(Proxy):
     def pass_requests(self, link):
         try:
             for data in self.requests(link):
-                if b"\r\nACK\r\n" in data:
+                if b"\r\nSUBSCRIBE\r\n" in data:
                     self.streams.add(link)
                 link.server.sendall(data)
         finally:
