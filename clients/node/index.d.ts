@@ -7,10 +7,15 @@ export type Key = string | Uint8Array;
 export interface Options {
   /** What `INVALIDATIONS CACHES` calls this cache (`host:pid`). */
   name?: string;
-  /** Values kept in this process, at most (10,000). What was not used lately goes. */
+  /** Values kept in this process, at most (10,000; 0: none, and no changes are followed). What was not used lately goes. */
   maxEntries?: number;
   /** Their size, at most, by the length of their encoded texts (64 MiB). */
   maxBytes?: number;
+  /**
+   * Only keys that begin with one of these are kept and heard of; others are read from the cluster. Up to 64, each behind the client's
+   * `keyPrefix` (none: all keys, or those of the adapters while nothing else is used).
+   */
+  prefixes?: readonly Key[];
   /** How long values are served without news from the cluster (2,000). They are kept for when it is back. */
   maxStalenessMs?: number;
   /** How long a value lives in the cluster, unless a call says otherwise (300,000). */
@@ -229,7 +234,7 @@ export interface Scope {
  * Values are shared by all who read them: don't change them.
  */
 export class NearCache extends EventEmitter<Events> {
-  /** The client stays yours; the cache opens connections of its own beside it. Its `keyPrefix` is put before all keys. */
+  /** The client stays yours; the cache opens connections of its own beside it. It is in the client's database, and its `keyPrefix` is put before all keys. */
   constructor(client: Cluster | Redis, options?: Options);
 
   /** Resolves when the start-up hook has ended and the changes since the positions were reported. Reads wait for that by themselves. */

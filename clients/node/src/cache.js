@@ -11,14 +11,16 @@ import { LRUCache } from "lru-cache";
 import { Batch, forAll, together } from "./batch.js";
 import { Changes } from "./changes.js";
 import { Content } from "./content.js";
+import { Database } from "./database.js";
 import { DeferredLoads } from "./deferred_loads.js";
 import { Drain, accept } from "./drain.js";
 import { reportRefusal, reporter } from "./errors.js";
 import { Flights } from "./flights.js";
 import { Follower } from "./follower.js";
+import { Hearing } from "./hearing.js";
 import { HitReports } from "./hit_reports.js";
 import { idOf, idUnder, nameOf, nameUnder } from "./keys.js";
-import { L1 } from "./l1.js";
+import { L1, hasRoom } from "./l1.js";
 import { Link } from "./link.js";
 import { Loads } from "./loads.js";
 import { Newest } from "./newest.js";
@@ -42,6 +44,8 @@ export { PositionFile } from "./position_file.js";
 
 /** Keys that are known to hold a scope's word. A scope names its key again before each use. */
 const MAX_SCOPES = 10_000;
+/** The events that come from the logs. */
+const OF_CHANGES = /** @type {const} */ (["changed", "dropped"]);
 
 /** @param {{ value: any }} read */
 const valueOf = ({ value }) => value;
@@ -65,6 +69,7 @@ export class NearCache extends EventEmitter {
   #remote;
   #l1;
   #follower;
+  #database;
   #hitReports;
   #changes;
   #reads;
@@ -94,7 +99,6 @@ export class NearCache extends EventEmitter {
 
   /** @param {Cluster | Redis} client @param {Options} [options] */
   constructor(client, options = {}) {
-    if (/** @type {any} */ (client.options).db) throw new Error("the near cache needs a client of database 0");
     super();
     this.#client = client;
     this.#options = settingsOf(options);
@@ -111,13 +115,22 @@ export class NearCache extends EventEmitter {
     /** @type {import("./follower.js").Audience} */
     const audience = { change: (...change) => changes.change(...change), changeSlots: (...change) => changes.changeSlots(...change) };
     const forget = (/** @type {string} */ key) => this.#changes.forget(key);
-    const link = new Link(client, { id, name }, report);
-    const follower = (this.#follower = new Follower(remote.client, link, audience, this.#tell, report));
+    const hearing = new Hearing(this, remote.prefix, { prefixes: this.#options.prefixes, hasRoom: hasRoom(this.#options) });
+    const database = (this.#database = new Database(remote.client, { selected: () => changes.forgetAll(), switched: (number) => this.#restartIn(number) }));
+    const link = new Link(client, { id, name }, database.number, report);
+    /** @type {import("./follower.js").Demand} */
+    const demand = {
+      hits: () => this.#reads.counts.near,
+      isNeeded: (now) => OF_CHANGES.some((event) => this.listenerCount(event)) || this.#hasWork(loads) || this.#reads.keepsLastValues(now),
+    };
+    const parts = { client: remote.client, link, hearing, database, audience, demand, tell: this.#tell, report };
+    const follower = (this.#follower = new Follower(parts, this.#options));
     const order = (this.#order = orderOf(client, remote.client !== client));
     const closing = this.#closing.signal;
     const values = new WrittenValues(this.#options, { remote, follower, closed: closing });
+    const isToken = (/** @type {string} */ key) => Boolean(this.#scopes?.has(key));
     // A scope's token that was made up in an outage is nobody else's.
-    const mayStore = (/** @type {string} */ key) => !this.#scopes?.has(key) && !recovery.waiting(key, performance.now());
+    const mayStore = (/** @type {string} */ key) => !isToken(key) && !recovery.waiting(key, performance.now());
     /** @type {Writer["storeLoaded"]} */
     const store = (...what) => this.#writer.storeLoaded(...what);
     const deferred = (this.#deferred = new DeferredLoads(this.#options, { remote, follower, mayStore, store, values, forget, closed: closing, report }));
@@ -139,11 +152,31 @@ export class NearCache extends EventEmitter {
     const written = (/** @type {string} */ key) => changes.written(key);
     const shared = { remote, follower, order, options: this.#options, report };
     const writer = (this.#writer = new Writer({ ...shared, ...ending, recovery, newest, l1, values, written }));
-    this.#reads = new Reads({ ...shared, ...holders, writer, contentOf: (key) => this.#contentOf(key) });
+    this.#reads = new Reads({ ...shared, ...holders, writer, contentOf: (key) => this.#contentOf(key), isToken });
     if (!this.#options.positions && !this.#options.onFirstSync && !this.#options.onColdStart) return;
     this.#startup = new Startup(this.#options, follower, report);
     this.#isStarting = true;
     this.#startup.ready.then(() => (this.#isStarting = false), () => {});
+  }
+
+  // Not by the event `newListener`, which `removeAllListeners` would end. `once` and `prependOnceListener` call these.
+
+  /** @param {any} event @param {any} listener */
+  on(event, listener) {
+    this.#noteListener(event);
+    return super.on(event, listener);
+  }
+
+  /** @param {any} event @param {any} listener */
+  addListener(event, listener) {
+    this.#noteListener(event);
+    return super.addListener(event, listener);
+  }
+
+  /** @param {any} event @param {any} listener */
+  prependListener(event, listener) {
+    this.#noteListener(event);
+    return super.prependListener(event, listener);
   }
 
   async ready() {
@@ -238,6 +271,7 @@ export class NearCache extends EventEmitter {
   }
 
   positions() {
+    this.#follower.listen();
     return this.#isStarting ? [] : this.#follower.positions();
   }
 
@@ -264,11 +298,28 @@ export class NearCache extends EventEmitter {
       this.#closed.abort();
       if (this.#drain.left > this.#recovery.size) this.#report("the cache was closed before all its writes were answered");
       this.#recovery.giveUpAll("the cache was closed");
+      this.#database.close();
       this.#follower.close();
       this.#remote.close();
     });
     await saving;
     await nextTurn(); // listeners have heard what was given up
+  }
+
+  /** @param {any} event */
+  #noteListener(event) {
+    if (OF_CHANGES.includes(event)) this.#follower.listen();
+  }
+
+  /** Whether a write or a load is under way or deferred. @param {Loads} loads */
+  #hasWork(loads) {
+    return this.#writer.pending.size + this.#recovery.size + this.#deferred.size + loads.size > 0;
+  }
+
+  /** @param {number} database */
+  #restartIn(database) {
+    this.#recovery.giveUpAll("the client has selected another database");
+    this.#follower.restartIn(database);
   }
 
   /** @returns {import("./scope.js").Shared} */

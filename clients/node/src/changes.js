@@ -18,12 +18,12 @@ export class Changes {
     this.#tell = tell;
   }
 
-  /** @param {Log} log @param {string} key @param {number} index */
-  change(log, key, index) {
+  /** @param {Log} log @param {string} key @param {number} index @param {string} [reason] */
+  change(log, key, index, reason) {
     const { l1, values, recovery, deferred, fetches, loads } = this.#holders;
     const now = performance.now();
-    l1.change(log, key, index, now);
-    values.change(log, key, index, now);
+    l1.change(log, key, index, now, reason);
+    values.change(log, key, index, now, reason);
     recovery.change(log, key, index);
     deferred.drop(key);
     fetches.outdate(key, log, index);
@@ -47,6 +47,16 @@ export class Changes {
   forget(key) {
     this.#holders.l1.forget(key);
     this.#holders.fetches.leave(key);
+  }
+
+  /** Nothing that is known here holds any more. */
+  forgetAll() {
+    const { l1, values, deferred, fetches, loads } = this.#holders;
+    l1.clear();
+    values.clear();
+    deferred.dropAll(() => true);
+    fetches.leaveAll();
+    loads.leaveAll();
   }
 
   /** This process writes the key, so it must read nothing older. @param {string} key */

@@ -5,13 +5,13 @@ import { isOfRequest } from "./request.js";
 
 /** What ioredis sends to set a connection up. Everything else waits for these. */
 const SETUP = new Set(["hello", "auth", "select", "client", "info", "readonly", "cluster", "himport"]);
-const OF_ALL_KEYS = new Set(["flushall", "flushdb", "swapdb", "keys", "scan", "dbsize", "randomkey"]);
+const OF_ALL_KEYS = new Set(["flushall", "flushdb", "swapdb", "select", "keys", "scan", "dbsize", "randomkey"]);
 /** Outside a pipeline these wait for all writes, or a further request of one would enter the application's transaction. */
 const OF_TRANSACTIONS = new Set(["multi", "exec", "discard"]);
 /** Commands that change no string. Taking another one for a write costs a miss. */
 const READS = new Set([
   ...["get", "mget", "getrange", "strlen", "exists", "type", "ttl", "pttl", "expiretime", "pexpiretime", "touch", "object", "memory", "dump"],
-  ...["version", "watch", "keys", "scan", "dbsize", "randomkey", "publish", "spublish", "eval_ro", "evalsha_ro", ...OF_TRANSACTIONS],
+  ...["version", "select", "watch", "keys", "scan", "dbsize", "randomkey", "publish", "spublish", "eval_ro", "evalsha_ro", ...OF_TRANSACTIONS],
 ]);
 const SETS = new Set(["set", "setex", "psetex", "mset"]);
 const OF_TTLS = new Set(["expire", "pexpire", "expireat", "pexpireat", "persist", "getex"]);
@@ -29,6 +29,7 @@ export class ClientCommand {
     this.reply = command.promise;
     this.mayWrite = !READS.has(name);
     this.isRemoval = REMOVALS.has(name);
+    this.isSelect = name === "select";
     this.keepsValue = OF_TTLS.has(name);
     this.isOfAllKeys = OF_ALL_KEYS.has(name) || (!isPipelined && OF_TRANSACTIONS.has(name));
     /** ioredis finds no key in a command that it doesn't know, so the first argument counts as one. @type {string[]} */

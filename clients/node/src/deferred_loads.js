@@ -42,6 +42,10 @@ export class DeferredLoads {
     this.#parts = parts;
   }
 
+  get size() {
+    return this.#loads?.size ?? 0;
+  }
+
   /** How many wait to be stored. */
   get waiting() {
     return [...(this.#loads?.values() ?? [])].filter(({ mayStore, text }) => mayStore && text !== undefined).length;
@@ -122,6 +126,7 @@ export class DeferredLoads {
       const { history, replies } = await remote.send(key, (client) => readAt(client, slotOf(key), ...commands), { isRead: true });
       if (!load.mayStore || Number(replies[0]) || follower.logOf(history, key) !== log) return this.#end(key, load);
       load.absent = { version: replies[1], at: performance.now() };
+      log?.need(load.absent.at);
       return;
     }
     if (!log || follower.logAt(key) !== log || !mayStore(key)) return this.#end(key, load);

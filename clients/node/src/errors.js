@@ -33,7 +33,10 @@ export function withoutKeys(error) {
   return typeof code === "string" ? `${error.constructor.name} ${code}` : error.constructor.name;
 }
 
-/** @typedef {(error: unknown, what?: string) => void} Report `what`: what did not work because of it. */
+/**
+ * `what`: what did not work because of the error. `isOwn`: the error is a text of the cache, which names no key; so is one without `what`.
+ * @typedef {(error: unknown, what?: string, isOwn?: boolean) => void} Report
+ */
 
 /** For a failure that no caller gets. An outage is no error. @param {Report} report @param {unknown} error @param {string} what @returns {undefined} */
 export function reportRefusal(report, error, what) {
@@ -41,14 +44,14 @@ export function reportRefusal(report, error, what) {
 }
 
 /**
- * Emits `error`. Without a listener that would end the process, so it becomes a process warning.
+ * Emits `error`. Without a listener that would end the process, so it becomes a process warning, which names no key.
  * @param {import("node:events").EventEmitter<any>} emitter @returns {Report}
  */
 export function reporter(emitter) {
   const warned = new Set();
   let since = -Infinity;
-  /** @param {Error} error */
-  const warn = ({ message }) => {
+  /** @param {string} message */
+  const warn = (message) => {
     if (performance.now() - since > WARNING_PERIOD_MS) {
       warned.clear();
       since = performance.now();
@@ -57,9 +60,10 @@ export function reporter(emitter) {
     warned.add(message);
     process.emitWarning(message, "NearCacheWarning");
   };
-  return (cause, what) => {
+  return (cause, what, isOwn) => {
     const reason = cause instanceof Error ? cause.message : String(cause);
     const error = cause instanceof Error && !what ? cause : new Error(what ? `${what}: ${reason}` : reason, { cause });
-    process.nextTick(() => (emitter.listenerCount("error") ? emitter.emit("error", error) : warn(error)));
+    const safe = typeof cause === "string" && (!what || isOwn) ? cause : withoutKeys(cause);
+    process.nextTick(() => (emitter.listenerCount("error") ? emitter.emit("error", error) : warn(what ? `${what}: ${safe}` : safe)));
   };
 }

@@ -72,6 +72,10 @@ export class Flights {
     this.#flights.delete(key);
   }
 
+  leaveAll() {
+    this.#flights.clear();
+  }
+
   /** @param {Parameters<Flights["join"]>} joining */
   #begin(...joining) {
     const [key, log, since, start] = joining;

@@ -51,15 +51,10 @@ export class Hearing {
   constructor(cache, keyPrefix, { prefixes, hasRoom }) {
     this.#keyPrefix = keyPrefix;
     this.#hasRoom = hasRoom;
-    this.#isConfigured = prefixes !== undefined;
-    this.#widest = (prefixes ?? [""]).map((prefix) => this.#idOf(prefix));
-    if (prefixes && hasRoom) this.widen();
+    this.#isConfigured = Boolean(prefixes?.length);
+    this.#widest = (prefixes?.length ? prefixes : [""]).map((prefix) => this.#idOf(prefix));
+    if (this.#isConfigured && hasRoom) this.widen();
     byCache.set(cache, this);
-  }
-
-  /** Whether it needs no log at all. */
-  get isDeaf() {
-    return this.#wanted.length === 0;
   }
 
   /** How the keys begin that the user may read, once that is known; `[""]`: all. */
@@ -70,6 +65,11 @@ export class Hearing {
   set permitted(prefixes) {
     this.#permitted = prefixes;
     this.#intersect();
+  }
+
+  /** @param {string} key */
+  wants(key) {
+    return covers(this.#wanted, key);
   }
 
   /** @param {string} key */
@@ -92,7 +92,7 @@ export class Hearing {
 
   /** A key is about to be fetched or written. @param {string} key */
   use(key) {
-    if (this.#hasRoom && this.#wanted !== this.#widest && !covers(this.#wanted, key)) this.widen();
+    if (this.#hasRoom && this.#wanted !== this.#widest && !this.wants(key)) this.widen();
   }
 
   widen() {

@@ -1,7 +1,7 @@
 // Reports hits to the cluster with TOUCH, so that it does not evict what is only read in this process.
 //
-// A report is a hint: what cannot be sent now is dropped. Reports take the connections that follow the logs. Those always know the
-// leaders, and no request of the application waits behind them.
+// A report is a hint: what cannot be sent now is dropped. Reports take the connections that follow the logs, so no request of the
+// application waits behind them. They leave between two reads of the logs, and need no timer.
 import { HitSchedule } from "./hit_schedule.js";
 import { nameOf, slotOf } from "./keys.js";
 import { withoutResending } from "./request.js";
@@ -12,10 +12,15 @@ import { withoutResending } from "./request.js";
 const ROUND_CHANGES = 64;
 const MIN_PAUSE_MS = 10;
 const MAX_PAUSE_MS = 100;
+/** It is at least this share of the time since the last eviction, or since the first read, up to a limit. */
+const CALM_SHARE = 0.25;
+const MAX_CALM_PAUSE_MS = 3_000;
+/** Keys of each kind in a round, if nothing was evicted for as long as that limit. */
+const CALM_KEYS = 16;
 /** A connection that owes so many replies gets no further report. */
 const MAX_UNANSWERED = 1_024;
 /** Nor does a shard whose log has not been verified for so long. */
-const SILENT_MS = 1_000;
+const SILENT_MS = 1_500;
 /** After TOUCH was refused, it is not sent for so long. */
 const REFUSED_MS = 60_000;
 /** The user may not send the command, or it is renamed. */
@@ -28,9 +33,13 @@ export class HitReports {
   #link;
   #follower;
   #schedule;
-  /** @type {NodeJS.Timeout | undefined} */
-  #timer;
   #last = { at: performance.now(), changes: 0 };
+  /** Changes that eviction has caused since the last round. */
+  #turnover = 0;
+  #evictedAt = -Infinity;
+  #begunAt = Infinity;
+  /** The pause that the speed of eviction asks for. */
+  #pauseMs = MIN_PAUSE_MS;
   #refusedUntil = 0;
 
   /**
@@ -46,33 +55,40 @@ export class HitReports {
       },
       peek: (key) => l1.peek(key, this.#last.at),
     });
-    l1.onFirstHit = (key, value) => {
-      if (!this.#timer) this.#plan(MIN_PAUSE_MS);
-      return this.#schedule.add(key, typeof value === "string" && TOKEN.test(value));
-    };
+    l1.onFirstHit = (key, value, log) => log.brokenAt <= log.verifiedAt && this.#schedule.add(key, typeof value === "string" && TOKEN.test(value));
+    follower.betweenReads = (turnover, now) => this.#reportIfDue(turnover, now);
   }
 
   close() {
     this.#l1.onFirstHit = () => true;
-    clearTimeout(this.#timer);
+    this.#follower.betweenReads = () => Infinity;
   }
 
-  /** @param {number} ms */
-  #plan(ms) {
-    this.#timer = setTimeout(() => this.#round(), ms).unref();
+  /** Says how soon it wants to be called again. @param {number} turnover @param {number} now */
+  #reportIfDue(turnover, now) {
+    this.#begunAt = Math.min(this.#begunAt, now);
+    this.#turnover += turnover;
+    if (turnover) this.#evictedAt = now;
+    const isEvicting = now - this.#evictedAt < MAX_CALM_PAUSE_MS;
+    const calmMs = Math.min(CALM_SHARE * (now - Math.max(this.#evictedAt, this.#begunAt)), MAX_CALM_PAUSE_MS);
+    if (this.#schedule.isEmpty) return isEvicting ? MAX_PAUSE_MS : Infinity;
+    if (now - this.#last.at >= Math.max(this.#pauseMs, calmMs)) this.#round(now, isEvicting ? undefined : CALM_KEYS);
+    return Math.max(this.#pauseMs, calmMs);
   }
 
-  #round() {
-    const now = performance.now();
-    const [ms, changes] = [now - this.#last.at, this.#l1.changes - this.#last.changes];
+  /** @param {number} now @param {number | undefined} most */
+  #round(now, most) {
+    const ms = now - this.#last.at;
+    // A cache that is confined to prefixes hears few of the changes.
+    const changes = this.#turnover ? Math.max(this.#turnover, this.#l1.changes - this.#last.changes) : 0;
     this.#last = { at: now, changes: this.#l1.changes };
-    const { tokens, values } = this.#schedule.round(ms, changes);
+    this.#turnover = 0;
+    const { tokens, values } = this.#schedule.round(ms, changes, most);
     // Every user of a cache may GET, and a token is short.
     if (now < this.#refusedUntil) this.#send("get", tokens, now);
     else this.#send("touch", [...tokens, ...values], now);
-    this.#timer = undefined;
-    const pause = changes ? Math.round((ms * ROUND_CHANGES) / changes) : MAX_PAUSE_MS;
-    if (!this.#schedule.isEmpty) this.#plan(Math.min(Math.max(pause, MIN_PAUSE_MS), MAX_PAUSE_MS));
+    const pauseMs = changes ? Math.round((ms * ROUND_CHANGES) / changes) : MAX_PAUSE_MS;
+    this.#pauseMs = Math.min(Math.max(pauseMs, MIN_PAUSE_MS), MAX_PAUSE_MS);
   }
 
   /** One pipeline for each node. @param {string} command @param {string[]} keys @param {number} now */
@@ -99,6 +115,9 @@ export class HitReports {
     node.stream.cork();
     const errors = commands.map((words) => client.call(...words).then(() => "", (error) => error.message));
     node.stream.uncork();
-    if ((await Promise.all(errors)).every((error) => REFUSAL.test(error))) this.#refusedUntil = performance.now() + REFUSED_MS;
+    const messages = await Promise.all(errors);
+    if (messages.every((message) => REFUSAL.test(message))) this.#refusedUntil = performance.now() + REFUSED_MS;
+    // Any replica serves the logs, so nothing else shows that a shard has another leader.
+    if (messages.some((message) => message.startsWith("MOVED "))) this.#link.refresh();
   }
 }

@@ -42,9 +42,9 @@ export class HitSchedule {
     return (isToken ? this.#tokens : this.#values).add(key, this.#entries.size + SPARE_PLACES);
   }
 
-  /** The keys to report, after so much time and so many changes since the last round. @param {number} ms @param {number} changes */
-  round(ms, changes) {
-    for (const lane of [this.#tokens, this.#values]) lane.advance(Math.max(changes, ms / TICK_MS), changes > 0);
+  /** The keys to report, after so much time and so many changes since the last round: of each kind at `most`. @param {number} ms @param {number} changes */
+  round(ms, changes, most = MAX_BATCH) {
+    for (const lane of [this.#tokens, this.#values]) lane.advance(Math.max(changes, ms / TICK_MS), changes > 0, most);
     const valueRest = Math.min(Math.max(this.#entries.size, MIN_REST), MIN_VALUE_REST);
     return { tokens: this.#tokens.take(this.#entries, MIN_REST), values: this.#values.take(this.#entries, valueRest) };
   }
@@ -71,11 +71,11 @@ class Lane {
     return true;
   }
 
-  /** @param {number} ticks @param {boolean} hasChanges */
-  advance(ticks, hasChanges) {
+  /** @param {number} ticks @param {boolean} hasChanges @param {number} most */
+  advance(ticks, hasChanges, most) {
     this.#now += ticks;
     if (hasChanges) this.#changedAt = this.#now;
-    this.#budget = Math.min(this.#budget + Math.floor(ticks * KEYS_PER_TICK), MAX_BATCH);
+    this.#budget = Math.min(this.#budget + Math.floor(ticks * KEYS_PER_TICK), most);
   }
 
   /** @param {Entries} entries @param {number} minRest */

@@ -86,6 +86,10 @@ export class Loads {
     this.#flights.leave(key);
   }
 
+  leaveAll() {
+    this.#flights.leaveAll();
+  }
+
   /** @param {Job} job */
   join(job) {
     return this.#flights.join(job.key, this.#follower.logAt(job.key), performance.now(), (_, place) => {

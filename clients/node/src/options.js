@@ -1,5 +1,6 @@
 // The options of a cache, with their defaults.
 import { hostname } from "node:os";
+import { MAX_PREFIXES } from "./hearing.js";
 
 /** @import { Options } from "../index.js" */
 
@@ -27,5 +28,14 @@ const DEFAULTS = {
 /** @param {Options | null} options */
 export function settingsOf(options) {
   const given = /** @type {Options} */ (Object.fromEntries(Object.entries(options ?? {}).filter(([, value]) => value !== undefined)));
+  if (given.prefixes !== undefined) checkPrefixes(given.prefixes);
   return { ...DEFAULTS, name: `${hostname()}:${process.pid}`, ...given };
+}
+
+/** @param {unknown} prefixes */
+function checkPrefixes(prefixes) {
+  if (!Array.isArray(prefixes) || !prefixes.every((prefix) => typeof prefix === "string" || prefix instanceof Uint8Array)) {
+    throw new TypeError("prefixes must be an array of strings or bytes");
+  }
+  if (prefixes.length > MAX_PREFIXES) throw new RangeError(`at most ${MAX_PREFIXES} prefixes are allowed, not ${prefixes.length}`);
 }

@@ -61,6 +61,8 @@ export class Order {
   #unanswered = new Tails();
   /** The key of the queued call that is starting, which must not be queued again. @type {string | undefined} */
   #starting;
+  /** SELECTs that have not been sent. A read behind one is of another database than the entries. */
+  #selects = 0;
 
   /** @param {Client} client @param {boolean} isApart */
   constructor(client, isApart) {
@@ -72,7 +74,13 @@ export class Order {
   /** Whether a read has to wait even if this process has the key's value. @param {string} key */
   isQueued(key) {
     this.#source.endPipeline();
+    if (this.#selects > 0) return key !== this.#starting;
     return this.#calls.size > 0 && key !== this.#starting && this.#calls.of(key) !== undefined;
+  }
+
+  /** Whether a queued call of the key is starting now. It would lose its place if it were queued again. @param {string} key */
+  isStarting(key) {
+    return key === this.#starting;
   }
 
   /** Whether a call that needs the cluster has to wait. @param {string} key */
@@ -166,6 +174,10 @@ export class Order {
     for (const name of names) this.#queued.add(name, sent);
     if (isOfAllKeys) this.#queued.add(ALL_KEYS, sent);
     for (const command of commands) this.#tell("called", command);
+    if (this.isApart || !commands.some((command) => command.isSelect)) return;
+    const end = () => this.#selects--;
+    this.#selects++;
+    sent.then(end, end);
   }
 
   /** @param {ClientCommand[]} commands */

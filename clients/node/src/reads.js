@@ -25,7 +25,7 @@ const RETRY_MS = 1_000;
 /**
  * @typedef {import("./changes.js").Holders & { options: import("./options.js").Settings, remote: import("./remote.js").Remote,
  *   follower: import("./follower.js").Follower, order: import("./order.js").Order, writer: import("./writer.js").Writer,
- *   contentOf(key: string): Content, report: import("./errors.js").Report }} Parts
+ *   contentOf(key: string): Content, isToken(key: string): boolean, report: import("./errors.js").Report }} Parts
  */
 
 export class Reads {
@@ -41,7 +41,10 @@ export class Reads {
   #loads;
   #deferred;
   #contentOf;
+  #isToken;
   #report;
+  /** The longest that the cache or any call has allowed. */
+  #staleForMs;
   /** Reads by source. */
   counts = { near: 0, cluster: 0, loader: 0, stale: 0 };
 
@@ -60,6 +63,14 @@ export class Reads {
     this.#deferred = parts.deferred;
     this.#contentOf = parts.contentOf;
     this.#report = parts.report;
+    this.#isToken = parts.isToken;
+    this.#staleForMs = parts.options.staleForMs;
+  }
+
+  /** Whether a value is held that could be served as stale. That is allowed only for so long after its log was last read. @param {number} now */
+  keepsLastValues(now) {
+    const since = now - this.#staleForMs;
+    return this.#staleForMs > 0 && (this.#l1.outlasts(since) || this.#values.outlasts(since));
   }
 
   /**
@@ -75,19 +86,22 @@ export class Reads {
     if (unwritten) return this.#miss(key, given, load, policy, true);
     const entry = this.#l1.find(key, now);
     if (!entry || (entry.value === undefined && load)) {
+      const catchingUp = this.#follower.use(key);
+      if (catchingUp && this.#l1.isPaused(key, now) && !this.#order.isStarting(key)) return this.#lookUpInOrder(key, given, load, policy, catchingUp);
       if (this.#order.isBlocked(key, true)) return this.#lookUpInOrder(key, given, load, policy);
       const write = this.#writer.pending.get(key);
       return write ? this.#readBehind(write, key, given, load, policy) : this.#miss(key, given, load, policy, false);
     }
+    if (policy?.staleForMs) this.#noteStaleFor(key, policy.staleForMs);
     const refreshAt = policy?.refreshAt ?? this.#options.refreshAt;
     if (load && refreshAt < 1) this.#refreshIfDue(entry, refreshAt, now, { key, given, load, policy });
     this.counts.near++; // by name: the computed one in `#answer` is slow
     return { value: entry.value, source: "near" };
   }
 
-  /** @param {string} key @param {Key} given @param {Loader<any, any>} [load] @param {Policy} [policy] */
-  #lookUpInOrder(key, given, load, policy) {
-    return this.#order.enqueue(key, () => this.lookUp(key, given, load, policy), { isByKey: true });
+  /** @param {string} key @param {Key} given @param {Loader<any, any>} [load] @param {Policy} [policy] @param {Promise<unknown>} [ready] */
+  #lookUpInOrder(key, given, load, policy, ready) {
+    return this.#order.enqueue(key, () => this.lookUp(key, given, load, policy), { isByKey: true, ready });
   }
 
   /**
@@ -140,11 +154,17 @@ export class Reads {
    */
   #lastOf(key, now, policy, isUnwritten) {
     const staleForMs = policy?.staleForMs ?? this.#options.staleForMs;
+    this.#noteStaleFor(key, staleForMs);
     const loaded = this.#deferred.find(key, now, staleForMs);
     if (!loaded) return () => (isUnwritten ? undefined : (this.#l1.findLast(key, now, staleForMs) ?? this.#values.find(key, now, staleForMs)));
     const newestChange = () => loaded.log?.newestChange(key, slotOf(key));
     const known = newestChange();
     return () => (newestChange() === known ? loaded : undefined);
+  }
+
+  /** A scope's token may be stale for a year, so no pause is too long for it. @param {string} key @param {number} staleForMs */
+  #noteStaleFor(key, staleForMs) {
+    if (staleForMs > this.#staleForMs && !this.#isToken(key)) this.#staleForMs = staleForMs;
   }
 
   /** @param {string} key @param {Last} last */
@@ -164,11 +184,16 @@ export class Reads {
     if (isChanged && timed?.socket) return this.#miss(key, given, load, policy, false);
     const isPatient = !(policy?.staleForMs ?? staleForMs) && !(load && this.#remote.breakerOf(key).isOpen);
     const ended = isPatient ? outcome : within("the cluster", outcome, softTimeoutMs).catch(() => "later");
-    return ended.then((sent) => {
+    const answer = (/** @type {string | undefined} */ sent) => {
       const isKnown = ((sent === "later" && !place.isFollowed()) || (sent === "now" && isNewest)) && (text !== null || !load);
       if (!isKnown) return this.#miss(key, given, load, policy, sent === "later" && load !== undefined);
       return this.#answer(sent === "now" ? "cluster" : "stale", this.#contentOf(key).decode(key, text));
-    });
+    };
+    if (!isChanged) return ended.then(answer);
+    // It will ask the cluster, so later writes of the key must not leave before it.
+    /** @type {string | undefined} */
+    let sent;
+    return this.#order.enqueue(key, () => answer(sent), { isByKey: true, ready: ended.then((how) => (sent = how)) });
   }
 
   /**

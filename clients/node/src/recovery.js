@@ -130,7 +130,7 @@ export class Recovery {
 
   /** @param {string} key @param {Intent} intent @param {string} why */
   #giveUp(key, intent, why) {
-    if (intent.isWaiting) this.#report(why, "a deferred write was given up");
+    if (intent.isWaiting) this.#report(why, "a deferred write was given up", true);
     this.end(key, intent, "dropped");
   }
 

@@ -14,6 +14,9 @@ const AT_ONCE = 64;
 /** The same while the cache closes. */
 const CLOSING_LOOKS_MS = 10;
 const CLOSING_AT_ONCE = 1_000;
+/** A version waits for its log so long, which outlasts an XREAD, and looks so often. */
+const MAX_LAG_MS = 750;
+const POLL_MS = 10;
 
 /** @typedef {"recovered" | "overtaken" | "dropped"} How */
 
@@ -63,6 +66,7 @@ export class Replay {
     const fenced = this.#fenced(key, intent);
     const { history, index, replies } = await fenced.read((client) => readAt(client, slotOf(key), ["call", "version", nameOf(key)]));
     const [[version], log] = [replies, follower.logOf(history, key)];
+    if (log && log === intent.log && !isInFlight && (intent.text !== null || intent.stamp)) await reach(log, index);
     let verdict = intent.stamp ? recovery.judgeChanges(intent, log, index) : recovery.judge(intent, log, index, now);
     if (intent.text !== null && now < intent.until && this.#own.isUnchanged(key, version)) verdict = "write";
     if (isInFlight || verdict === "wait") return;
@@ -119,6 +123,14 @@ export class Replay {
       return (await this.#carryOut(key, intent, { ...decided, verdict: "delete" })) && "dropped";
     }
   }
+}
+
+/** While other keys of a shard are written, its log is behind every new version, so trying again would not help. @param {import("./l1.js").Log} log @param {number} index */
+async function reach(log, index) {
+  if (log.index >= index) return;
+  const now = performance.now();
+  log.need(now);
+  while (log.index < index && performance.now() < now + MAX_LAG_MS) await sleep(POLL_MS);
 }
 
 /** @param {number} until */

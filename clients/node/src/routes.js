@@ -28,7 +28,12 @@ export class Routes {
 
   /** None for a client of one node. @param {number} slot @returns {Redis | undefined} */
   nodeOf(slot) {
-    return "nodes" in this.#client ? this.#client.connectionPool.getInstanceByKey(this.addressOf(slot)) : undefined;
+    return this.nodeAt(this.addressOf(slot));
+  }
+
+  /** @param {string} address @returns {Redis | undefined} */
+  nodeAt(address) {
+    return "nodes" in this.#client ? this.#client.connectionPool.getInstanceByKey(address) : undefined;
   }
 
   /** Reloads the slot map. A node that hangs keeps its connection, so the client would go on asking it. */

@@ -89,6 +89,7 @@ export class TimedWrite {
     // A write is ordered behind one that a leader has taken and not yet committed. No key has this version, so nothing changes.
     await this.#fenced.read((client) => client.call("set", nameOf(this.#key), "", "PX", 1, "IFVERSION", "none"));
     const now = performance.now();
+    log.need(now);
     while (log.verifiedAt < now && goesOn()) await sleep(POLL_MS);
     return log.verifiedAt >= now && log.newestChange(this.#key, slotOf(this.#key)) <= index;
   }

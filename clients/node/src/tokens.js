@@ -55,7 +55,7 @@ export class Tokens {
   constructor(parts) {
     this.#parts = parts;
     parts.closed.addEventListener("abort", () => {
-      if (this.#deferred.size) parts.report(`the cache was closed with ${this.#deferred.size} unchecked`, MISSED);
+      if (this.#deferred.size) parts.report(`the cache was closed with ${this.#deferred.size} unchecked`, MISSED, true);
       this.#deferred.clear();
     });
   }
@@ -132,7 +132,7 @@ export class Tokens {
     } catch (error) {
       if (this.#isFinal(error)) throw error;
       const waiting = this.#deferred.get(key);
-      if (!waiting && this.#deferred.size >= maxDeferred) report("too many writes wait for the cluster", MISSED);
+      if (!waiting && this.#deferred.size >= maxDeferred) report("too many writes wait for the cluster", MISSED, true);
       else if (!waiting || waiting.number < check.number) this.#deferred.set(key, check);
       this.#retrying ??= this.#retry();
       return "later";

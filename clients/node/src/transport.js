@@ -5,6 +5,7 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { LRUCache } from "lru-cache";
 import { Breaker } from "./breaker.js";
+import { selectedBy } from "./database.js";
 import { Detour } from "./detour.js";
 import { explain, isRefused } from "./errors.js";
 import { nameOf, slotOf } from "./keys.js";
@@ -236,7 +237,7 @@ export class Transport {
 
   /** @param {Redis} node @param {{ key: string, connection?: Redis }} probe */
   async #answers(node, probe) {
-    const connection = (probe.connection = node.duplicate(PROBE_OPTIONS).on("error", () => {}));
+    const connection = (probe.connection = node.duplicate({ ...PROBE_OPTIONS, db: selectedBy(node) }).on("error", () => {}));
     try {
       await within("the cluster", connection.pttl(nameOf(probe.key)), Math.max(PROBE_MS, this.#timeoutMs / 2));
       return true;

@@ -24,6 +24,9 @@ const MAX_BYTES = 4 << 20;
 const MAX_FAILED = 10;
 /** A worker looks at the queues so often; meanwhile a key may change again and is stored once. */
 const LOOKS_MS = 200;
+/** While all are empty the pause grows, to this share of the time for which they have been, and up to a limit. */
+const IDLE_SHARE = 0.1;
+const MAX_LOOKS_MS = 2_000;
 /** After the source has failed. */
 const PAUSE_MS = 500;
 /** A portion that the source takes longer for has failed. */
@@ -160,14 +163,22 @@ export class WriteBehind {
   async run(store) {
     const { closed, report } = this.#lent;
     const own = randomUUID();
+    let busyAt = performance.now();
     while (!closed.aborted) {
       for (let number = 0; number < QUEUES && !closed.aborted; number++) {
-        await this.#empty(this.#queue(number), own, store).catch((error) => {
+        const queue = this.#queue(number);
+        try {
+          const names = await this.#send([queue], (client, [name]) => client.hkeysBuffer(name));
+          if (!names.length) continue;
+          await this.#empty(queue, new Round(names.map(idOf), Math.random), own, store);
+        } catch (error) {
           if (isForbidden(error)) throw error; // after others the next look may do better
           if (isRefused(error)) report(error, `the writes behind ${this.#name} cannot be fetched`);
-        });
+        }
+        busyAt = performance.now();
       }
-      await sleep(LOOKS_MS, undefined, { signal: closed }).catch(() => {});
+      const pauseMs = Math.min(Math.max(IDLE_SHARE * (performance.now() - busyAt), LOOKS_MS), MAX_LOOKS_MS);
+      await sleep(pauseMs, undefined, { signal: closed }).catch(() => {});
     }
   }
 
@@ -210,12 +221,10 @@ export class WriteBehind {
     return `{${this.#name}:${number}}`;
   }
 
-  /** Stores what waits in a queue, unless another worker does. @param {string} queue @param {string} own @param {Store<any, any>} store */
-  async #empty(queue, own, store) {
+  /** Stores what waits in a queue, unless another worker does. @param {string} queue @param {Round} round @param {string} own @param {Store<any, any>} store */
+  async #empty(queue, round, own, store) {
     const { closed } = this.#lent;
     const worker = `${queue}worker`;
-    const round = new Round((await this.#send([queue], (client, [name]) => client.hkeysBuffer(name))).map(idOf), Math.random);
-    if (!round.left.length) return;
     let since = performance.now();
     let version = await this.#evaluate(SCRIPTS.take, [worker], own, LEASE_MS);
     if (isNo(version)) return;

@@ -105,7 +105,8 @@ export class Writer {
    * @param {string} key @param {string} text @param {number} ttlMs @param {() => Promise<unknown>} store
    */
   async writeThrough(key, text, ttlMs, store) {
-    const { values, options, report } = this.#parts;
+    const { follower, values, options, report } = this.#parts;
+    follower.use(key);
     const begunAt = performance.now();
     const from = await within("the cluster", this.#versionInOrder(key), options.softTimeoutMs).catch(() => undefined);
     const isUnanswered = this.#own.unanswered(key);
@@ -149,7 +150,8 @@ export class Writer {
    * @param {string} key @param {{ text: string, ttlMs: number }} value @param {Parameters<FencedWrite["evaluate"]>} script
    */
   evaluate(key, value, ...script) {
-    const { remote, order, options, accept } = this.#parts;
+    const { remote, follower, order, options, accept } = this.#parts;
+    follower.use(key);
     const send = () => {
       const fenced = new FencedWrite(remote, key, performance.now() + options.hardTimeoutMs);
       return order.hold(key, this.#turns.take(key, "script", () => fenced.evaluate(...script)));
@@ -189,7 +191,8 @@ export class Writer {
 
   /** @param {string} key @param {Write} write @returns {Promise<Sent>} */
   #write(key, write) {
-    const { order, accept } = this.#parts;
+    const { follower, order, accept } = this.#parts;
+    follower.use(key);
     const isByKey = write.kind === "keep" || performance.now() - this.#untimedSince > MAX_STRICT_MS;
     const writing = order.start(key, () => this.#start(key, write, isByKey), isByKey);
     accept(writing);
@@ -291,7 +294,7 @@ export class Writer {
     const [now, slot] = [performance.now(), slotOf(key)];
     const log = follower.logAt(key, slot);
     // Without a log a deferred value could only be given up, and each write takes two round trips.
-    if (!log && options.maxIntents > 0) follower.want(slot);
+    if (!log && options.maxIntents > 0) follower.want(key, slot);
     const intent = Object.assign(recovery.intend(key, text, now + ttlMs, log, now), { stamp });
     try {
       if (intent.sent.isLate || (log && !closing.aborted && !log.breaker.admits(now))) throw new Error("the cluster doesn't answer");

@@ -5,7 +5,7 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { LRUCache } from "lru-cache";
 import { nameOf, slotOf } from "./keys.js";
-import { ENTRY_BYTES, hasExpired, takeAsExpiry } from "./l1.js";
+import { ENTRY_BYTES, hasExpired, hasRoom, takeAsExpiry } from "./l1.js";
 import { readAt } from "./position.js";
 
 /** @import { Log } from "./l1.js" */
@@ -20,7 +20,7 @@ const MAX_DOUBT_MS = 10_000;
 /**
  * The write was acknowledged at `storedAt`. Changes up to `index` are older than it.
  * @typedef {{ text: string, log: Log, index: number, storedAt: number, until: number, retryAt: number, awaitsEcho: boolean,
- *   isRemoved: boolean }} Written
+ *   isRemoved: boolean, isMissed?: boolean }} Written
  */
 
 /** How far a key's log had been read `at` the start of a write. @typedef {{ log: Log | undefined, index: number, at: number }} Start */
@@ -42,7 +42,7 @@ export class WrittenValues {
     this.#limits = limits;
     this.#parts = parts;
     const sizeCalculation = (/** @type {Written} */ { text }, /** @type {string} */ key) => ENTRY_BYTES + 2 * key.length + text.length;
-    this.#values = new LRUCache({ max: limits.maxEntries, maxSize: Math.ceil(limits.maxBytes * SHARE), sizeCalculation });
+    this.#values = new LRUCache({ max: limits.maxEntries, maxSize: Math.ceil(limits.maxBytes * SHARE) || 1, sizeCalculation });
   }
 
   /** The cluster has acknowledged a write. @param {string} key @param {string} text @param {number} ttlMs @param {Start} start */
@@ -59,23 +59,30 @@ export class WrittenValues {
   /** The cluster has a value that this process has used, at an unknown position. @param {string} key */
   doubt(key) {
     this.drop(key);
-    if (this.#doubted.size < this.#limits.maxEntries) this.#doubted.set(key, { since: performance.now() });
+    if (this.#parts.follower.wants(key) && this.#doubted.size < this.#limits.maxEntries) this.#doubted.set(key, { since: performance.now() });
     this.#readAll();
   }
 
   /** @param {string} key @param {number} now @param {number} staleForMs */
   find(key, now, staleForMs) {
     const written = staleForMs > 0 ? this.#values.get(key) : undefined;
+    if (written?.isMissed && !hasExpired(written, now, this.#limits.maxStalenessMs)) return undefined;
     return written && now < Math.min(written.until, written.log.verifiedAt + this.#limits.maxStalenessMs) + staleForMs ? written : undefined;
   }
 
-  /** @param {Log} log @param {string} key @param {number} index @param {number} now */
-  change(log, key, index, now) {
+  /** Whether any value ends after this time. @param {number} time */
+  outlasts(time) {
+    return this.#values.find(({ until }) => until > time) !== undefined;
+  }
+
+  /** @param {Log} log @param {string} key @param {number} index @param {number} now @param {string} [reason] */
+  change(log, key, index, now, reason) {
     const written = this.#values.peek(key);
     if (!written || (written.log === log && index <= written.index)) return;
     if (written.log !== log) this.drop(key);
-    else if (written.awaitsEcho) written.awaitsEcho = false;
-    else if (takeAsExpiry(written, now, this.#limits.maxStalenessMs)) return;
+    // An expiry before the echo is that of the value before.
+    else if (written.awaitsEcho) written.awaitsEcho = reason === "expired";
+    else if (takeAsExpiry(written, reason, now, this.#limits.maxStalenessMs)) return;
     else if (log.verifiedAt < written.storedAt) this.doubt(key);
     else this.drop(key);
   }
@@ -83,13 +90,19 @@ export class WrittenValues {
   /** A read has not found the key. @param {string} key @param {number} now */
   missed(key, now) {
     const written = this.#values.peek(key);
-    if (!written || !hasExpired(written, now, this.#limits.maxStalenessMs)) this.drop(key);
+    if (written && now >= written.until) written.isMissed = true;
+    else this.drop(key);
   }
 
   /** @param {string} key */
   drop(key) {
     this.#values.delete(key);
     this.#doubted.delete(key);
+  }
+
+  clear() {
+    this.#values.clear();
+    this.#doubted.clear();
   }
 
   /** @param {(key: string, log: Log) => boolean} isNamed */
@@ -100,7 +113,7 @@ export class WrittenValues {
   /** @param {string} key @param {Pick<Written, "text" | "log" | "index" | "until"> & Partial<Written>} written */
   #keep(key, written) {
     this.#doubted.delete(key);
-    this.#values.set(key, { storedAt: -Infinity, retryAt: 0, awaitsEcho: false, isRemoved: false, ...written });
+    if (hasRoom(this.#limits)) this.#values.set(key, { storedAt: -Infinity, retryAt: 0, awaitsEcho: false, isRemoved: false, ...written });
   }
 
   async #readAll() {

@@ -221,3 +221,16 @@ test("the cache's connections do without socketTimeout, for which ioredis 5.4.0 
   cacheOver(t, client);
   assert.equal(duplicate.mock.calls[0].result.options.socketTimeout, undefined);
 });
+
+test("a warning names no key", async (t) => {
+  const admin = plain(t);
+  await admin.acl("SETUSER", "reader", "on", ">secret", "%R~*", "+@all");
+  await admin.set("session:due", 1, "PX", 60_000);
+  const [cache, reader] = [cacheOver(t, plain(t)), cacheOver(t, plain(t, { username: "reader", password: "secret" }))];
+  const warnings = heard(process, "warning");
+  await become(cache, "session:due", 1);
+  await cache.getOrLoad("session:due", (key) => Promise.reject(new Error(`no row for ${key}`)), { refreshAt: 0 });
+  await reader.getOrLoad("session:refused", async () => 1);
+  await eventually(() => warnings.length === 2, "both warn");
+  assert.doesNotMatch(warnings.map(({ message }) => message).join(), /session:/);
+});

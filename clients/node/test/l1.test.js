@@ -138,3 +138,12 @@ test("dropping a slot doesn't look at the entries of others", () => {
   l1.changeSlots(log, [[calculateSlot("a"), calculateSlot("a")]], 11, 1);
   assert.equal(entry.until, Infinity);
 });
+
+test("only an expiry leaves a last value, whenever it is heard of", () => {
+  for (const [reason, now, last] of [["deleted", 100, undefined], ["written", 100, undefined], ["evicted", 100, undefined], ["expired", 99, 1], ["unknown", 100, 1]]) {
+    const { l1, log, keep } = start();
+    keep("a", 1, 10, 0, 100);
+    l1.change(log, "a", 11, now, reason);
+    assert.deepEqual([l1.find("a", now), l1.findLast("a", 300)?.value], [undefined, last], reason);
+  }
+});

@@ -57,3 +57,19 @@ test("with decodeLoaded, a miss and a hit give the same", async (t) => {
   await become(cache, "date", date.toJSON());
   assert.equal(await cacheOver(t, clientAt(t, node.port)).getOrLoad("as loaded", loader.load), date);
 });
+
+test("an expiry is known by its reason, also if it is heard of late", async (t) => {
+  const direct = clientAt(t, node.port);
+  const { cache, cut, mend } = await behindLine(t, node.port, STALE);
+  await become(cache, "late:read", undefined);
+  await cache.set("late:read", 1, SHORT);
+  await cache.set("late:written", 1, SHORT);
+  await become(cache, "late:read", 1);
+  await cut();
+  await eventually(async () => (await direct.exists("late:read", "late:written")) === 0, "they have expired");
+  mend();
+  for (const key of ["late:read", "late:written"]) {
+    await become(cache, key, undefined);
+    assert.deepEqual(await eventually(() => cache.read(key, fail).catch(() => false), `${key} has a last value`), { value: 1, source: "stale" });
+  }
+});

@@ -29,7 +29,7 @@ async function behindRelay(t, options, clientOptions) {
   let hasSentDeadline = false;
   const onRequest = (bytes, far) => {
     hasSentDeadline ||= TIMED.test(bytes);
-    if (isDeaf && bytes.includes("xrange")) return void (unheard = true);
+    if (isDeaf && /xrange|xread/.test(bytes)) return void (unheard = true);
     if (!wanted?.pattern.test(bytes)) return void far.write(bytes);
     wanted.resolve(async () => {
       let replies = "";

@@ -20,6 +20,7 @@ const OPTIONS = {
   lease: "leaseMs",
   refresh_at: "refreshAt",
   max_entries: "maxEntries",
+  prefixes: "prefixes",
 };
 
 function optionsOf(given) {
@@ -51,8 +52,8 @@ async function load(call) {
 }
 
 /** A cache under test, as its calls by name. */
-function open({ port, options }) {
-  const client = new Redis(port, "127.0.0.1", { retryStrategy: () => RECONNECT_MS });
+function open({ port, options: { database = 0, ...options } }) {
+  const client = new Redis(port, "127.0.0.1", { db: database, retryStrategy: () => RECONNECT_MS });
   client.on("error", () => {}); // each command fails for itself
   const cache = new NearCache(client, { leaseMs: LEASE_MS, decodeLoaded: true, ...optionsOf(options) });
   const counts = { dropped: 0, errors: 0 };
