@@ -99,7 +99,10 @@ def row_of(name: str, samples: Mapping[int, list[Sample]]) -> Row:
     row.ratios[f"{many} / {few}"] = quotient(means[many], means[few])
     if means[few].low <= 0:
         row.notes.append(f"the cost of {few} is within the noise, so {many} / {few} says little: take more --rounds")
-    if means[many].low <= 0 or means[many].median <= 100 * GOAL_CORES < means[many].high:
+    if means[many].median <= 0:
+        row.notes.append(f"{many} subscribers seem to cost nothing, so no goal is judged: the machine is too busy, or --rounds too few")
+        return row
+    if means[many].median <= 100 * GOAL_CORES < means[many].high:
         row.notes.append(f"the noise is too great to tell whether {many} meet their goal: take more --rounds")
     row.goal = (f"% of a core for {many}, mean", "<=", 100 * GOAL_CORES)
     row.further_goals = ((f"{many} / {few}", "<=", round(GOAL_OVER_PROPORTION * many / few, 2)),)

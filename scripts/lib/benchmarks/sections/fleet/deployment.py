@@ -26,6 +26,7 @@ class Deployment(Nodes):
         self.setup = setup
         self.standalone_ports = [self.cluster.standalone_port(node + 1) for node in range(NODES)]
         self.generation = 0
+        self.write_rates: list[float] = []
 
     @contextmanager
     def writing(self, at: Target | None = None) -> Iterator[None]:
@@ -37,9 +38,14 @@ class Deployment(Nodes):
             time.sleep(LEAD_IN_S)
             yield
             report = generator.finish(COUNTING_ERRORS)
-        rate = (report["operations"] - report["errors"]) / report["seconds"]
-        if rate < LEAST_PART_OF_RATE * WRITES_PER_SECOND:
-            self.notes.append(f"a run had only {round(rate, -2):.0f} of {WRITES_PER_SECOND} writes a second")
+        self.write_rates.append((report["operations"] - report["errors"]) / report["seconds"])
+
+    def take_notes(self) -> list[str]:
+        if short := [rate for rate in self.write_rates if rate < LEAST_PART_OF_RATE * WRITES_PER_SECOND]:
+            runs = f"{len(short)} of {len(self.write_rates)} runs"
+            self.notes.append(f"{runs} fell short of {WRITES_PER_SECOND} writes a second, down to {min(short):.0f}")
+        self.write_rates.clear()
+        return super().take_notes()
 
     def keys_in_every_shard(self, prefix: str, at_least: int) -> list[str]:
         """The first of `prefix`k0, `prefix`k1 and so on. A version begins with the lineage of the key's shard."""

@@ -23,7 +23,7 @@ FILL_PAUSE_S = 0.02
 def configure(options: argparse.Namespace) -> None:
     nodes = [f"redis://{address}" for address in options.addresses.split(",")]
     default = {"BACKEND": "slotcast_near_cache.django.SlotcastCache", "LOCATION": nodes, "KEY_PREFIX": options.prefix.removesuffix(":")}
-    sessions = {**default, "LOCATION": [f"{node}/{options.sessions_database}" for node in nodes], "OPTIONS": {"max_entries": 0}}
+    sessions = {**default, "OPTIONS": {"db": options.sessions_database, "max_entries": 0}}
     local = {"BACKEND": "django.core.cache.backends.locmem.LocMemCache", "TIMEOUT": None}
     settings.configure(CACHES={"default": local, "sessions": local} if options.control else {"default": default, "sessions": sessions})
 
@@ -67,7 +67,7 @@ class Worker:
     def read(self) -> None:
         self.watch()
         try:
-            self.generation = max(self.generation, caches["default"].get(self.keys[self.reads % len(self.keys)]))
+            self.generation = max(self.generation, caches["default"].get(self.keys[self.reads % len(self.keys)], 0))
         except NearCacheError:
             if self.killed is None:
                 raise
