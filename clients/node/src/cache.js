@@ -128,9 +128,8 @@ export class NearCache extends EventEmitter {
     const order = (this.#order = orderOf(client, remote.client !== client));
     const closing = this.#closing.signal;
     const values = new WrittenValues(this.#options, { remote, follower, closed: closing });
-    const isToken = (/** @type {string} */ key) => Boolean(this.#scopes?.has(key));
     // A scope's token that was made up in an outage is nobody else's.
-    const mayStore = (/** @type {string} */ key) => !isToken(key) && !recovery.waiting(key, performance.now());
+    const mayStore = (/** @type {string} */ key) => !this.#scopes?.has(key) && !recovery.waiting(key, performance.now());
     /** @type {Writer["storeLoaded"]} */
     const store = (...what) => this.#writer.storeLoaded(...what);
     const deferred = (this.#deferred = new DeferredLoads(this.#options, { remote, follower, mayStore, store, values, forget, closed: closing, report }));
@@ -152,7 +151,7 @@ export class NearCache extends EventEmitter {
     const written = (/** @type {string} */ key) => changes.written(key);
     const shared = { remote, follower, order, options: this.#options, report };
     const writer = (this.#writer = new Writer({ ...shared, ...ending, recovery, newest, l1, values, written }));
-    this.#reads = new Reads({ ...shared, ...holders, writer, contentOf: (key) => this.#contentOf(key), isToken });
+    this.#reads = new Reads({ ...shared, ...holders, writer, contentOf: (key) => this.#contentOf(key) });
     if (!this.#options.positions && !this.#options.onFirstSync && !this.#options.onColdStart) return;
     this.#startup = new Startup(this.#options, follower, report);
     this.#isStarting = true;

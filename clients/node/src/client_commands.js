@@ -45,6 +45,8 @@ export class ClientCommands {
   #take;
   /** The pipeline whose commands are arriving. @type {{ stream: object, commands: ClientCommand[] } | undefined} */
   #pipeline;
+  /** The socket of which the client has last said that it is ready. @type {object | undefined} */
+  #announced;
 
   /**
    * @param {any} client
@@ -56,6 +58,8 @@ export class ClientCommands {
     for (const queue of [client.offlineQueue, client.commandQueue, client.prevCommandQueue]) {
       for (const { command } of queue?.toArray() ?? []) command[SEEN] = true;
     }
+    if (client.status === "ready") this.#announced = client.stream;
+    client.prependListener("ready", () => (this.#announced = client.stream));
     if (client.delayUntilReady) this.#dateParked();
     const { sendCommand } = client;
     client.sendCommand = (/** @type {any} */ command, /** @type {object | undefined} */ stream, /** @type {unknown} */ node) => {
@@ -106,6 +110,8 @@ export class ClientCommands {
     if (command[SEEN] || isOfRequest(command)) return false;
     // ioredis adds ASKING to a pipeline that it sends again.
     if (stream) return !(command.ignore && command.name === "asking");
+    // Before it announces a connection, ioredis selects the database of each command that it has kept for it.
+    if (command.name === "select" && this.#client.stream !== this.#announced) return false;
     return this.#client.status === "ready" || !SETUP.has(command.name);
   }
 

@@ -7,7 +7,7 @@
 const byClient = new WeakMap();
 
 /** A duplicate does not inherit what was selected after the client was made. @param {Redis} client @returns {number} */
-export const selectedBy = (client) => Number(client.condition?.select ?? client.options.db ?? 0);
+export const selectedBy = (client) => Number(client.condition?.select ?? client.options.db) || 0;
 
 export class Database {
   /** Undefined if it cannot be told: the nodes of a Cluster client may or may not take the `db` in its `redisOptions`. @type {number | undefined} */

@@ -20,6 +20,8 @@ import { within } from "./within.js";
 /** A loader that outlives its callers is given up after this, and so many loads are under way before no more such are begun. */
 const LONGEST_LOAD_MS = 60_000;
 export const MAX_LOADS = 16_384;
+/** A cache that hears of a key and not of its lease looks so often whether a load has ended without a value. */
+const LEASE_POLL_MS = 250;
 
 /**
  * One key's load. `given` is the key as the application wrote it. `isAway`: the cluster isn't asked. A value there with `dueMs` or less
@@ -155,7 +157,7 @@ export class Loads {
     for (;;) {
       let released;
       const [, holder, text, ttl, version] = await remote.send(key, (client) => remote.withLease(key, (lease) => {
-        released = this.#follower.changeOf(lease, leaseMs); // listens before it asks, so it can't miss the end
+        released = this.#endOfLoad(key, lease, leaseMs); // listens before it asks, so it can't miss the end
         // After a reconnect this is sent again, and may find its own lease.
         const take = [["set", nameOf(lease), token, "PX", leaseMs, "NX"], ["get", nameOf(lease)]];
         return transact(client, ...take, ["get", name], ["pttl", name], ["call", "version", name]);
@@ -170,6 +172,12 @@ export class Loads {
       if (holder === token) return { version };
       await Promise.race([released, this.#follower.changeOf(key, leaseMs)]);
     }
+  }
+
+  /** Resolves when another's load may have ended. @param {string} key @param {string} lease @param {number} leaseMs */
+  #endOfLoad(key, lease, leaseMs) {
+    const follower = this.#follower;
+    return follower.logAt(lease) ? follower.changeOf(lease, leaseMs) : follower.changeOf(key, Math.min(leaseMs, LEASE_POLL_MS));
   }
 
   /**

@@ -162,8 +162,8 @@ export class LogReader {
 
   /** @param {Cursor} cursor @param {string} address */
   #needsTransaction({ log, isReading, isResuming, hasNews, askedAt }, address) {
-    if (isReading || isResuming) return false;
-    return hasNews || (performance.now() - askedAt >= RETRY_MS && (this.#isLate(log) || this.#isEarlier(address)));
+    if (isReading) return false;
+    return hasNews || (!isResuming && performance.now() - askedAt >= RETRY_MS && (this.#isLate(log) || this.#isEarlier(address)));
   }
 
   /** @param {import("./l1.js").Log} log */
@@ -253,7 +253,7 @@ export class LogReader {
   async #read(cursor) {
     const now = performance.now();
     if (cursor.address !== this.#parts.link.addressOf(cursor.slot)) this.#parts.link.chooseAgain();
-    Object.assign(cursor, { isReading: true, hasNews: false, askedAt: now, atLeaderUntil: now + AT_LEADER_MS });
+    Object.assign(cursor, { isReading: true, isResuming: false, hasNews: false, askedAt: now, atLeaderUntil: now + AT_LEADER_MS });
     await this.#readOn(cursor).catch((error) => this.#parts.owner.pauseAfter(error));
     cursor.isReading = false;
   }

@@ -7,6 +7,7 @@ import { reportRefusal } from "./errors.js";
 import { nameOf, slotOf } from "./keys.js";
 import { MAX_LOADS } from "./loads.js";
 import { readAt } from "./position.js";
+import { LIFETIME as OF_TOKENS } from "./scope.js";
 import { within } from "./within.js";
 
 /** @import { Key, Loader, Policy } from "../index.js" */
@@ -25,7 +26,7 @@ const RETRY_MS = 1_000;
 /**
  * @typedef {import("./changes.js").Holders & { options: import("./options.js").Settings, remote: import("./remote.js").Remote,
  *   follower: import("./follower.js").Follower, order: import("./order.js").Order, writer: import("./writer.js").Writer,
- *   contentOf(key: string): Content, isToken(key: string): boolean, report: import("./errors.js").Report }} Parts
+ *   contentOf(key: string): Content, report: import("./errors.js").Report }} Parts
  */
 
 export class Reads {
@@ -41,7 +42,6 @@ export class Reads {
   #loads;
   #deferred;
   #contentOf;
-  #isToken;
   #report;
   /** The longest that the cache or any call has allowed. */
   #staleForMs;
@@ -63,7 +63,6 @@ export class Reads {
     this.#deferred = parts.deferred;
     this.#contentOf = parts.contentOf;
     this.#report = parts.report;
-    this.#isToken = parts.isToken;
     this.#staleForMs = parts.options.staleForMs;
   }
 
@@ -79,6 +78,8 @@ export class Reads {
    */
   lookUp(key, given, load, policy) {
     if (this.#order.isQueued(key)) return this.#lookUpInOrder(key, given, load, policy);
+    // A scope's token may be stale for a year, so no pause is too long for it.
+    if (policy?.staleForMs && policy !== OF_TOKENS) this.#staleForMs = Math.max(this.#staleForMs, policy.staleForMs);
     const now = performance.now();
     const unwritten = this.#recovery.waiting(key, now - (policy?.staleForMs ?? this.#options.staleForMs));
     const isNewest = unwritten && unwritten.text !== null && !unwritten.isOvertaken;
@@ -92,7 +93,6 @@ export class Reads {
       const write = this.#writer.pending.get(key);
       return write ? this.#readBehind(write, key, given, load, policy) : this.#miss(key, given, load, policy, false);
     }
-    if (policy?.staleForMs) this.#noteStaleFor(key, policy.staleForMs);
     const refreshAt = policy?.refreshAt ?? this.#options.refreshAt;
     if (load && refreshAt < 1) this.#refreshIfDue(entry, refreshAt, now, { key, given, load, policy });
     this.counts.near++; // by name: the computed one in `#answer` is slow
@@ -154,17 +154,11 @@ export class Reads {
    */
   #lastOf(key, now, policy, isUnwritten) {
     const staleForMs = policy?.staleForMs ?? this.#options.staleForMs;
-    this.#noteStaleFor(key, staleForMs);
     const loaded = this.#deferred.find(key, now, staleForMs);
     if (!loaded) return () => (isUnwritten ? undefined : (this.#l1.findLast(key, now, staleForMs) ?? this.#values.find(key, now, staleForMs)));
     const newestChange = () => loaded.log?.newestChange(key, slotOf(key));
     const known = newestChange();
     return () => (newestChange() === known ? loaded : undefined);
-  }
-
-  /** A scope's token may be stale for a year, so no pause is too long for it. @param {string} key @param {number} staleForMs */
-  #noteStaleFor(key, staleForMs) {
-    if (staleForMs > this.#staleForMs && !this.#isToken(key)) this.#staleForMs = staleForMs;
   }
 
   /** @param {string} key @param {Last} last */

@@ -81,8 +81,15 @@ export function viewsOf(client) {
   };
 }
 
+/** @type {WeakMap<Client, ReturnType<typeof viewsOf>>} */
+const viewsByClient = new WeakMap();
+
 /** A view of a client whose commands end with their connection. @param {Client} client */
-export const withoutResending = (client) => viewsOf(client)(new Request({ once: true }, () => {}));
+export function withoutResending(client) {
+  const viewFor = viewsByClient.get(client) ?? viewsOf(client);
+  viewsByClient.set(client, viewFor);
+  return viewFor(new Request({ once: true }, () => {}));
+}
 
 /** Whether a command is a cache's, and not the application's. @param {any} command */
 export const isOfRequest = (command) => UNIT in command;

@@ -9,7 +9,7 @@ import { distinctInOrder, join } from "./keys.js";
 /** A word is good for so long; then everything in the scope is loaded anew. */
 const YEAR_MS = 365 * 86_400_000;
 /** While the cluster is away the last word stands: with a new one, changes would go to names that nobody reads. */
-const LIFETIME = { ttlMs: YEAR_MS, staleForMs: YEAR_MS, refreshAt: 1, loadSoftTimeoutMs: Infinity };
+export const LIFETIME = { ttlMs: YEAR_MS, staleForMs: YEAR_MS, refreshAt: 1, loadSoftTimeoutMs: Infinity };
 
 /**
  * Words are stored bare, as the cache for Rust stores its 16 hex digits. Those made here are decimal and below 2^53, so that earlier

@@ -6,8 +6,9 @@ import { Cluster } from "ioredis";
 import { declarePrefix } from "../src/hearing.js";
 import { SLOTS, tagOf } from "../src/keys.js";
 import { Pace } from "../src/pace.js";
+import { within } from "../src/within.js";
 import { eventually, startCluster, startLine, startNode } from "./cluster.js";
-import { become, cacheOver, clientAt, during, heard, heldLoader } from "./setup.js";
+import { PATIENT, become, cacheOver, clientAt, during, heard, heldLoader } from "./setup.js";
 
 let node;
 before(async () => (node = await startNode()));
@@ -103,6 +104,19 @@ describe("what a cache hears", () => {
     await eventually(() => cache.set("roomless", 4).then(() => changed.includes("roomless")), "a listener hears all the same");
   });
 
+  test("the end of another's load, whose lease is outside its prefixes", async (t) => {
+    const cache = cacheOver(t, plain(t), { prefixes: ["leased:"] });
+    await become(cache, "leased:a", undefined);
+    const held = heldLoader(undefined);
+    const failing = assert.rejects(cacheOver(t, plain(t)).getOrLoad("leased:a", () => held.load().then(assert.fail)));
+    await eventually(() => held.calls, "it is being loaded");
+    const waiting = cache.getOrLoad("leased:a", async () => 1);
+    await cache.get("leased:b");
+    held.release();
+    assert.equal(await within("the load", waiting, PATIENT.leaseMs / 2), 1);
+    await failing;
+  });
+
   test("a deferred write is made although keys that it does not hear of change all the time", async (t) => {
     const writer = plain(t);
     const { cache, client, line } = await tapped(t, { prefixes: ["deferred"], hardTimeoutMs: 600 });
@@ -116,7 +130,7 @@ describe("what a cache hears", () => {
   });
 });
 
-describe("a cache that is not used", { concurrency: true }, () => {
+describe("a quiet cache", { concurrency: true }, () => {
   test("sends nothing, and catches up with its next read", async (t) => {
     const writer = plain(t);
     const { cache, client, sent } = await tapped(t, { prefixes: ["idle:"] });
@@ -149,7 +163,10 @@ describe("a cache that is not used", { concurrency: true }, () => {
       (cache) => cache.on("changed", () => {}),
       (cache) => cache.read("needed:a", undefined, { staleForMs: 60_000 }),
       (cache) => void cache.getOrLoad("needed:loaded", held.load),
-      (cache) => void setInterval(() => cache.get("needed:a").catch(() => {}), 1_000).unref(),
+      (cache) => {
+        const reading = setInterval(() => cache.get("needed:a").catch(() => {}), 1_000);
+        t.after(() => clearInterval(reading));
+      },
     ];
     await plain(t).set("needed:a", 1);
     const taps = [];
@@ -164,7 +181,7 @@ describe("a cache that is not used", { concurrency: true }, () => {
     await eventually(() => taps.every(({ count }, at) => count("xread") > asked[at]), "the others ask on");
   });
 
-  test("or only hit reports few hits while nothing is evicted", async (t) => {
+  test("reports few hits while nothing is evicted", async (t) => {
     const { cache, count } = await tapped(t, { prefixes: ["calm:"] });
     const keys = Array.from({ length: 500 }, (_, n) => `calm:${n}`);
     await plain(t).mset(keys.flatMap((key) => [key, 1]));
@@ -185,6 +202,16 @@ describe("a cache that is not used", { concurrency: true }, () => {
     for (const value of [1, 2]) await plain(t).set("earlier:a", value).then(() => become(cache, "earlier:a", value));
     assert.deepEqual([errors, count("CONFIRM")], [[], 1]);
   });
+});
+
+test("concurrent writes of one key leave together", async (t) => {
+  const { cache, client, count } = await tapped(t);
+  await eventually(() => cache.set("busy", 0).then(() => count("eval") > 1), "a write has a deadline");
+  const before = client.commandQueue.length;
+  const writes = Array.from({ length: 20 }, (_, n) => cache.set("busy", n));
+  assert.ok(client.commandQueue.length - before >= 20);
+  await Promise.all(writes);
+  assert.equal(await client.get("busy"), "19");
 });
 
 test("a lone change is read at once, and a flood in batches", () => {
