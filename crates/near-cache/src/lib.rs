@@ -12,6 +12,9 @@
 //! up. A client reads its own writes, also when it waits for a fetch that another of its tasks began. A key's values are
 //! never seen to go back. This is bounded staleness, not linearizability.
 //!
+//! **What it costs.** A cache hears only of its database and its [prefixes](options::Options::prefixes); under heavy load a node
+//! gathers their changes for up to 10 ms. One that nobody has used for 5 s suspends its streams, and catches up at its next read.
+//!
 //! ```no_run
 //! # async fn example() -> Result<(), slotcast_near_cache::error::Error> {
 //! use slotcast_near_cache::cache::NearCache;

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use futures::future::join_all;
 use slotcast_near_cache::cache::{NearCache, Source};
 use slotcast_near_cache::events::Event;
-use slotcast_near_cache::options::Options;
+use slotcast_near_cache::options::{Login, Options};
 use slotcast_near_cache::policy::Policy;
 use slotcast_near_cache::recovering::Sent;
 use slotcast_near_cache::recovery::Bounds;
@@ -80,9 +80,13 @@ fn an_idle_cache_is_silent_and_catches_up_before_it_serves_again() {
         let tap = Tap::default();
         let (lines, behind_lines) = Lines::to(&cluster);
         let cut = filled(behind_lines).await;
+        cluster.ask(&["ACL", "SETUSER", "app", "on", ">secret", "~*", "+@all", "-invalidations|confirm"]);
+        let login = Some(Login { user: "app".into(), password: "secret".into() });
+        let limited_tap = Tap::default();
+        let limited = filled(limited_tap.around(Options { login, ..options(&cluster) })).await;
         let idle = join_all([(); 5].map(|()| filled(tap.around(options(&cluster))))).await;
         idle[0].scope("shop").key("key").await.unwrap();
-        until("they are suspended", async || idle.iter().chain([&cut]).all(is_suspended)).await;
+        until("they are suspended", async || idle.iter().chain([&cut, &limited]).all(is_suspended)).await;
         until("the nodes know", async || tap.count("UNSUBSCRIBE") >= idle.len()).await;
         until("nothing passes", async || {
             tap.take();
@@ -100,6 +104,10 @@ fn an_idle_cache_is_silent_and_catches_up_before_it_serves_again() {
         assert_eq!(load(&idle[2], KEYS[0]).await.0, "new");
         assert_eq!(idle[3].mget(KEYS).await.unwrap(), [Some("new".into()), Some("old".into())]);
         assert_eq!(idle[0].get(KEYS[0]).await.unwrap().unwrap(), "new");
+
+        limited_tap.take();
+        assert_waits_for_a_hit(async { limited.read(KEYS[1]).await.unwrap().1 }).await;
+        until("it still names its database", async || limited_tap.count("DB") > 0).await;
 
         let mut events = idle[4].events();
         cluster.ask(&["SET", "later", "v"]);

@@ -39,6 +39,8 @@ pub const MAX_UNHEARD: usize = 16;
 /// So often it is seen what is to be done, and while all is well.
 const LOOKS: Duration = Duration::from_millis(20);
 const CALM_LOOKS: Duration = Duration::from_millis(250);
+/// Nodes refuse a heartbeat that would make proofs more frequent than this.
+const MIN_PROOF_INTERVAL: Duration = Duration::from_millis(9);
 /// The node sends so many pushes of changes at once. Beyond that it gathers changes, for this at most.
 const BURST: u32 = 100;
 const MAX_DELAY: Duration = Duration::from_millis(10);
@@ -165,7 +167,7 @@ impl Follower {
 
     /// A little less than the nodes' own interval, which each proof restarts. So they send no heartbeat that proves nothing new.
     fn proof_interval(&self) -> Duration {
-        self.options.heartbeat - self.options.heartbeat / 10
+        (self.options.heartbeat - self.options.heartbeat / 10).max(MIN_PROOF_INTERVAL)
     }
 
     fn subscription(&self, shards: &[u32], is_basic: bool) -> Vec<Vec<u8>> {
@@ -427,9 +429,10 @@ impl State {
                 if !stream.is_basic && error.contains(UNKNOWN_OPTION) =>
             {
                 stream.is_basic = true;
+                stream.confirms = false;
                 self.subscribe(node, shards);
             }
-            (Question::Confirm, Some(_)) => stream.is_basic = true,
+            (Question::Confirm, Some(_)) => stream.confirms = false,
             (Question::Confirm | Question::Ack, None) => {
                 if let Frame::Integer(evicted) = frame {
                     stream.evictions.note(*evicted, stream.answered());
@@ -461,7 +464,7 @@ impl State {
     /// A shard that two followed nodes serve counts twice, which only makes hit reports more frequent.
     fn tell_evictions(&self) {
         let add = |sum: u64, stream: &Stream| {
-            (!stream.is_basic).then(|| sum.saturating_add(stream.evictions.per_second()))
+            stream.confirms.then(|| sum.saturating_add(stream.evictions.per_second()))
         };
         if !self.is_suspended {
             self.follower.evictions.send_replace(self.streams.values().try_fold(0, add));
@@ -543,8 +546,8 @@ impl State {
     }
 
     fn ask_for_proof(&mut self, node: &Node, now: Duration) {
-        let is_basic = self.streams.get(node).is_some_and(|stream| stream.is_basic);
-        let (question, word) = if is_basic { (Question::Ack, "ACK") } else { (Question::Confirm, "CONFIRM") };
+        let confirms = self.streams.get(node).is_some_and(|stream| stream.confirms);
+        let (question, word) = if confirms { (Question::Confirm, "CONFIRM") } else { (Question::Ack, "ACK") };
         let cursors = self.follow.followed_at(node).filter_map(|shard| self.follower.l1.cursor(shard));
         let mut words = vec!["INVALIDATIONS".to_owned(), word.to_owned()];
         words.extend(cursors.map(|cursor: Position| cursor.to_string()));

@@ -68,8 +68,10 @@ pub enum What {
 pub struct Stream {
     /// Tells it from others to the same node.
     pub id: u64,
-    /// The node knows only the options and requests of earlier releases, or the user may send only those.
+    /// The node knows only the options of SUBSCRIBE that earlier releases have.
     pub is_basic: bool,
+    /// The node knows CONFIRM and the user may send it, as far as is known.
+    pub confirms: bool,
     /// The node's evictions.
     pub evictions: EvictionRate,
     unsent: mpsc::Sender<Request>,
@@ -108,7 +110,16 @@ impl Stream {
             let _ = link.run(&way, &identify, silence).await;
         });
         let evictions = EvictionRate::default();
-        Stream { id, is_basic: false, evictions, unsent, task, asked: VecDeque::new(), answered: now }
+        Stream {
+            id,
+            is_basic: false,
+            confirms: true,
+            evictions,
+            unsent,
+            task,
+            asked: VecDeque::new(),
+            answered: now,
+        }
     }
 
     /// Sends a request. False: the node takes none.
