@@ -8,7 +8,7 @@ from balancer import Balancer
 from slotcast_near_cache import UnavailableError
 
 from clusters import SingleNode
-from fixtures import Blocking, Case, eventually, url
+from fixtures import Blocking, Case, eventually, shared_node, url
 
 
 def broken():
@@ -190,6 +190,19 @@ class Stream(Costs):
         self.assertEqual(cache.read(self.key), (2, "near"))
         self.assertEqual((self.balancer.count("CONFIRM"), self.balancer.count("REASONS")), (0, 1))
         self.assertGreater(self.balancer.count("ACK"), 0)
+
+    def test_a_user_with_only_the_first_releases_subcommands_is_served_too(self):
+        self.idle_soon()
+        self.other = self.client(shared_node().port)
+        self.balancer = self.entered(Balancer(shared_node().port))
+        rules = [f"+invalidations|{name}" for name in ("prefixes", "identify", "subscribe", "ack", "status")]
+        self.other.execute_command("ACL", "SETUSER", self.key, "on", ">secret", "~*", "+@read", "+@write", "-invalidations", *rules)
+        cache = self.cache(self.balancer.url, username=self.key, password="secret")
+        self.wait_near(cache, self.key, None)
+        eventually("it goes on by ACK", lambda: self.balancer.count("ACK") > 6)
+        self.assertEqual((self.balancer.count("CONFIRM"), self.balancer.count("UNSUBSCRIBE")), (1, 0))
+        self.other.set(self.key, 1)
+        self.wait_near(cache, self.key, 1)
 
     def test_without_room_an_outage_and_its_end_are_known(self):
         cache = self.cache(self.balancer.url, max_entries=0, timeout=0.5)

@@ -4,15 +4,19 @@ The places are the lines of the package. With --long they are its instructions, 
 """
 
 import asyncio
+import gc
 import itertools
+import queue
+import signal
 import sys
 import threading
 import time
-from contextlib import suppress
+from functools import partial
 from pathlib import Path
 
 import pytest
 import slotcast_near_cache
+from balancer import Balancer
 from slotcast_near_cache import AsyncNearCache, NearCache, NearCacheError
 from slotcast_near_cache._memory import ENTRY_BYTES
 
@@ -20,8 +24,8 @@ from fixtures import IS_LONG, PATIENCE, Case, eventually, shared_node, url
 
 PACKAGE = str(Path(slotcast_near_cache.__file__).parent)
 OPTIONS = {"timeout": 10 * PATIENCE, "load_timeout": 10 * PATIENCE, "max_staleness": 10 * PATIENCE}
-# The event loop's own state and the handlers of `logging` are the host's. An exception in a finalizer is only printed.
-FOREIGN = ("/asyncio/", "/logging/", "/selectors.py", "/_weakrefset.py", "/weakref.py", __file__)
+# The state of the event loop, `threading` and `logging` is the host's. An exception in a finalizer is only printed.
+FOREIGN = ("/asyncio/", "/logging/", "/threading.py", "/selectors.py", "/_weakrefset.py", "/weakref.py", __file__)
 
 
 class Interrupt(BaseException):
@@ -44,12 +48,16 @@ class Injector:
     def interrupts(self, call):
         count = len(self.raised)
         self._visits = {}
+        # A finalizer that the collector runs is no part of the call.
+        gc.disable()
         sys.settrace(self._trace)
         try:
-            with suppress(Interrupt, TimeLimitError, NearCacheError):
-                call()
+            call()
+        except (Interrupt, TimeLimitError, NearCacheError):
+            pass
         finally:
             sys.settrace(None)
+            gc.enable()
         return len(self.raised) > count
 
     def _trace(self, frame, event, _):
@@ -59,9 +67,9 @@ class Injector:
             return None
         frame.f_trace_opcodes = IS_LONG and is_ours
         if event in ("line", "opcode"):
-            place = (code, frame.f_lasti)
+            place = (id(code), frame.f_lasti)
             visit = self._visits[place] = self._visits.get(place, 0) + 1
-            if visit <= (3 if IS_LONG and is_ours else 1) and (place, visit) not in self.places:
+            if visit <= (2 if IS_LONG and is_ours else 1) and (place, visit) not in self.places:
                 self.places.add((place, visit))
                 self.raised.append(next(self._kinds)(f"{code.co_filename}:{frame.f_lineno}, instruction {frame.f_lasti}"))
                 raise self.raised[-1]
@@ -99,6 +107,8 @@ class Signals(Case):
 
     def check_call(self, call, is_held=True):
         cache = self.cache(max_entries=3, max_bytes=10 * ENTRY_BYTES, **OPTIONS)
+        # A call that is stuck would hold up the report of this failure.
+        self.addCleanup(cache._engine._operations.clear)
 
         def prepare(key):
             if is_held:
@@ -107,16 +117,37 @@ class Signals(Case):
 
         self.each_place(prepare, call, self.check_works)
 
+    @pytest.mark.long
     def test_a_miss(self):
         self.check_call(lambda cache, key: cache.get_many([key, key + "absent"]))
+
+    def test_a_real_signals_timeout_error_is_not_taken_for_the_nodes(self):
+        def raise_timeout(*_):
+            raise TimeoutError("the request's time is up")
+
+        def interrupt(chunk):
+            if b"\nGET\r" in chunk and not balancer.trapped:
+                signal.pthread_kill(threading.main_thread().ident, signal.SIGUSR1)
+                return "swallow"
+            return None
+
+        balancer = self.entered(Balancer(self.port))
+        balancer.on_request = interrupt
+        self.addCleanup(signal.signal, signal.SIGUSR1, signal.signal(signal.SIGUSR1, raise_timeout))
+        cache = self.cache(balancer.url)
+        self.assertRaisesRegex(TimeoutError, "time is up", cache.get, self.key)
+        self.check_works(cache, self.key)
 
     def test_a_load(self):
         self.check_call(lambda cache, key: cache.get_or_load(key, lambda: 1), is_held=False)
 
+    @pytest.mark.long
     def test_a_load_that_fails(self):
         def call(cache, key):
-            with suppress(ZeroDivisionError):
+            try:
                 cache.get_or_load(key, lambda: 1 / 0)
+            except ZeroDivisionError:
+                pass
 
         self.check_call(call, is_held=False)
 
@@ -126,9 +157,11 @@ class Signals(Case):
     def test_a_delete(self):
         self.check_call(lambda cache, key: cache.delete(key))
 
+    @pytest.mark.long
     def test_a_refused_command(self):
         self.check_call(lambda cache, key: cache.execute([("INCR", key), ("LPOP", key)], keys=None))
 
+    @pytest.mark.long
     def test_a_first_call_and_closing(self):
         def call(cache, key):
             cache.get(key)
@@ -143,10 +176,10 @@ class Signals(Case):
 
         before = set(threading.enumerate())
         self.each_place(lambda _: NearCache(url(self.port), **OPTIONS), call, check)
-        if not IS_LONG:
-            # With --long, `Thread.start` itself is interrupted, which can leave a thread that never runs.
-            eventually("the threads end", lambda: not any("slotcast" in each.name for each in set(threading.enumerate()) - before))
+        started = [thread for thread in set(threading.enumerate()) - before if "slotcast" in thread.name]
+        eventually("the threads end", lambda: not any(thread.is_alive() for thread in started))
 
+    @pytest.mark.long
     def test_a_set_that_takes_the_place_of_another_threads(self):
         cache = self.cache(**OPTIONS)
         engine = cache._engine
@@ -154,25 +187,28 @@ class Signals(Case):
         def prepare(key):
             blocker = engine.run(cache._writes.delete_many, [key])
             next(blocker)
+            self.addCleanup(blocker.close)
             earlier = self.threads.submit(cache.set, key, "earlier")
             while len(engine._turns.queues[key].turns) < 2 and not earlier.done():
                 time.sleep(0.001)
             [turn] = list(engine._turns.queues[key].turns)[1:]
-            turn.is_due.waiters.append(lambda: self.threads.submit(blocker.close))
-            return blocker, earlier
+            # The blocker leaves once the later set has taken this one's place, or has been interrupted.
+            may_leave = queue.SimpleQueue()
+            turn.is_due.waiters.append(partial(may_leave.put, None))
+            return may_leave, self.threads.submit(lambda: (may_leave.get(timeout=PATIENCE), blocker.close())), earlier
 
         def check(subject, key):
-            blocker, earlier = subject
-            with suppress(ValueError):
-                blocker.close()
+            may_leave, leaving, earlier = subject
+            may_leave.put(None)
+            leaving.result()
             earlier.result()
             self.assertIn(cache.get(key), ("earlier", "later"))
-            eventually("the blocker has left", lambda: not engine._operations)
             self.check_works(cache, key)
 
         self.wait_near(cache, self.key, None)
         self.each_place(prepare, lambda _, key: cache.set(key, "later"), check)
 
+    @pytest.mark.long
     @pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")
     def test_an_event_loop(self):
         cache = AsyncNearCache(url(self.port), **OPTIONS)

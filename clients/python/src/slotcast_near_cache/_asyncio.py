@@ -194,7 +194,8 @@ async def wait_for(signal: Signal, seconds: float) -> None:
 
 def without_keys(error: NearCacheError) -> NearCacheError:
     """What a task raises in this error's place, because the event loop logs a failure that nobody waits for."""
-    stand_in = type(error)(describe(error))
+    is_ours = type(error).__module__ == NearCacheError.__module__
+    stand_in = (type(error) if is_ours else NearCacheError)(describe(error))
     vars(stand_in)["original"] = error
     return stand_in
 

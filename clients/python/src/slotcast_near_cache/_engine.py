@@ -56,7 +56,7 @@ class Engine:
                 self._operations.add(operation)
                 if self.is_closed and body != self.close:
                     raise ClosedError("the near cache is closed")
-                return (yield from body(operation, *arguments))
+                result = yield from body(operation, *arguments)
             finally:
                 self._finish(operation)
         except GeneratorExit:
@@ -66,6 +66,7 @@ class Engine:
             self.memory.unlock()
             self._finish(operation)
             raise
+        return result
 
     def _finish(self, operation: Operation) -> None:
         operation.release()

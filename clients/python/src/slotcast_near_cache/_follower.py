@@ -10,6 +10,8 @@ import uuid
 from contextlib import suppress
 from typing import cast
 
+from redis.exceptions import NoPermissionError
+
 from ._checks import lasting_reason
 from ._errors import UnavailableError, describe, logger
 from ._health import Health
@@ -53,6 +55,8 @@ class Follower:
         self._is_paused = False
         self._is_wanted = False
         self._is_proof_wanted = False
+        # The user's ACL lists subcommands, and lacks CONFIRM or UNSUBSCRIBE. The stream then uses neither, and never pauses.
+        self._is_restricted = False
         self._used = NEVER
         self._hits = 0
         self._failures = 0
@@ -104,7 +108,7 @@ class Follower:
     def _try_node(self, reporter: Reporter) -> None:
         route = self._nodes.route
         connection = self._nodes.connection(route, self._options.max_silence, protocol=3)
-        subscription = Subscription(connection, self._options, self._stream, reporter)
+        subscription = Subscription(connection, self._options, self._stream, reporter, is_modern=not self._is_restricted)
         try:
             subscription.connect(self._id, self._options.name or f"{socket.gethostname()}:{os.getpid()}", "python")
             with selectors.DefaultSelector() as selector:
@@ -123,6 +127,7 @@ class Follower:
         address = self._nodes.address(route)
         self._nodes.leave(route)
         self._failures += 1
+        self._is_restricted |= isinstance(error, NoPermissionError) and "invalidations|" in str(error)
         logger.debug("leaving %s: %s", address, describe(error))
         self._health.on_failure(now, now, address, error)
         if not self._stream.logs and (reason := lasting_reason(error)):
@@ -182,7 +187,8 @@ class Follower:
             self._is_wanted = False
             self._hits = hits
             self._used = now
-        return now >= self._used + IDLE_AFTER and not self._failures and not self._memory.needs_stream(now)
+        may_pause = not self._failures and not self._is_restricted
+        return may_pause and now >= self._used + IDLE_AFTER and not self._memory.needs_stream(now)
 
     def _pause(self, subscription: Subscription) -> None:
         """Keeps the connection, so that resuming takes one round trip."""

@@ -19,12 +19,20 @@ from ._steps import Command, Send, clock
 MAX_CONNECTIONS = 32
 # A reply of so many seconds ago shows a live node about as well as a PING would, whose reply is no promise either.
 MAX_PROOF_AGE = 0.1
+# A socket may time out so many seconds early, by another clock.
+TIMER_SLACK = 0.05
 PING = [("PING",)]
 
 
 def failure(address: str, error: Exception, is_sent: bool) -> UnavailableError:
     kind = UncertainError if is_sent else UnavailableError
     return kind(f"{address}: {str(error) or 'no reply in time'}")
+
+
+def timeout_behind(error: BaseException | None) -> TimeoutError | None:
+    while isinstance(error, redis.TimeoutError):
+        error = error.__context__
+    return error if isinstance(error, TimeoutError) and error.errno is None else None
 
 
 def is_transient(error: redis.ResponseError) -> bool:
@@ -51,14 +59,19 @@ class Pool:
     def send(self, step: Send) -> list[Any]:
         connection, answered = self._take(step.route) or (self._nodes.connection(step.route, self._socket_timeout), -math.inf)
         is_sent = False
+        earliest_timeout = -math.inf
         try:
             connection.connect()
+            earliest_timeout = clock() + min(self._socket_timeout, step.seconds, step.ping_seconds or math.inf) - TIMER_SLACK
             if step.ping_seconds and (clock() > answered + MAX_PROOF_AGE or connection.can_read(0)):
                 self._exchange(connection, PING, step.ping_seconds)
             is_sent = True
             replies = self._exchange(connection, step.commands, step.seconds)
         except BaseException as error:
             connection.disconnect()
+            if clock() < earliest_timeout and (origin := timeout_behind(error)):
+                # A signal handler has raised it, and redis-py has taken it for the socket's.
+                raise origin from None
             if isinstance(error, redis.RedisError | OSError):
                 raise failure(self._nodes.address(step.route), error, is_sent) from error
             raise

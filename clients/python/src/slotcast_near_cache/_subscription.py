@@ -23,15 +23,15 @@ HURRIED_INTERVAL = 0.1
 
 
 class Subscription:
-    def __init__(self, connection: redis.Connection, options: Options, stream: Stream, reporter: Reporter) -> None:
+    def __init__(self, connection: redis.Connection, options: Options, stream: Stream, reporter: Reporter, is_modern: bool) -> None:
         self.connection = connection
         # The prefixes that the user may hear.
         self.allowed: list[bytes] = []
         self._options = options
         self._stream = stream
         self._reporter = reporter
-        # The server knows DB, REASONS, BURST and CONFIRM.
-        self._is_modern = True
+        # DB, REASONS, BURST and CONFIRM are used, until the server refuses them.
+        self._is_modern = is_modern
         self._asked = NEVER
         self._answered = NEVER
         self._is_asking = False
