@@ -9,6 +9,27 @@ const byClient = new WeakMap();
 /** A duplicate does not inherit what was selected after the client was made. @param {Redis} client @returns {number} */
 export const selectedBy = (client) => Number(client.condition?.select ?? client.options.db) || 0;
 
+/**
+ * ioredis tells of a SELECT when it has queued it, and not if the server refuses it. Version 5 does not even take it back.
+ * @param {any} client @param {(number: number) => void} selected
+ */
+function onSelect(client, selected) {
+  let accepted = selectedBy(client);
+  /** @type {unknown} */
+  let last;
+  client.on("select", (/** @type {number} */ number) => {
+    const queued = [client.offlineQueue.peekBack(), client.commandQueue.peekBack()];
+    const command = queued.find((item) => item?.command.name.toLowerCase() === "select")?.command;
+    last = command;
+    selected(number);
+    command?.promise.then(() => (accepted = number), (/** @type {Error} */ error) => {
+      if (error.name !== "ReplyError" || last !== command) return;
+      client.condition.select = accepted;
+      selected(accepted);
+    });
+  });
+}
+
 export class Database {
   /** Undefined if it cannot be told: the nodes of a Cluster client may or may not take the `db` in its `redisOptions`. @type {number | undefined} */
   number;
@@ -30,17 +51,11 @@ export class Database {
     this.number = this.#last = selectedBy(client);
     const databases = byClient.get(client) ?? new Set();
     if (!byClient.has(client)) {
-      client.on("select", (number) => {
+      onSelect(client, (number) => {
         for (const database of databases) database.#select(number);
       });
     }
     byClient.set(client, databases.add(this));
-  }
-
-  /** No event tells that the server has refused a SELECT. */
-  check() {
-    const client = this.#client;
-    if (!("nodes" in client) && client.status === "ready") this.#select(selectedBy(client));
   }
 
   close() {

@@ -128,7 +128,6 @@ export class Follower {
 
   /** To be called before a key is fetched or written. Just after a pause it gives the end of the wait for the logs. @param {string} key */
   use(key) {
-    this.#database.check();
     this.#hearing.use(key);
     if (!this.wants(key)) return undefined;
     this.#resume();

@@ -48,89 +48,87 @@ async function changesHeard(cache, writer, others, own, prefix = "") {
   return cache.stats().changes - changes;
 }
 
-describe("what a cache hears", () => {
-  test("only its prefixes, behind the client's keyPrefix", async (t) => {
-    const writer = plain(t);
-    assert.equal(await changesHeard(cacheOver(t, plain(t, { keyPrefix: "app:" })), writer, ["other"], "a", "app:"), 1);
-    const cache = cacheOver(t, plain(t, { keyPrefix: "app:" }), { prefixes: ["in:", Buffer.of(0xff)] });
-    assert.equal(await changesHeard(cache, writer, ["in:a", "app:out"], "in:a", "app:"), 1);
-    await become(cache, Buffer.of(0xff, 1), undefined);
-    for (const value of [2, 3]) {
-      await writer.set("app:out", value);
-      assert.deepEqual(await cache.read("out"), { value, source: "cluster" });
-    }
-  });
-
-  test("prefixes that cannot work are refused", (t) => {
-    assert.throws(() => cacheOver(t, plain(t), { prefixes: "in:" }), /must be an array/);
-    assert.throws(() => cacheOver(t, plain(t), { prefixes: Array(65).fill("in:") }), /at most 64/);
-  });
-
-  test("the prefixes of its adapters, until the application wants more", async (t) => {
-    const writer = plain(t);
-    const ways = { read: (cache) => cache.get("own"), write: (cache) => cache.delete("own"), once: (cache) => cache.once("dropped", () => {}), positions: (cache) => cache.positions() };
-    declarePrefix({}, "a mock");
-    for (const [way, widen] of Object.entries(ways)) {
-      const cache = cacheOver(t, plain(t)).removeAllListeners();
-      declarePrefix(cache, `${way}:`);
-      assert.equal(await changesHeard(cache, writer, ["other"], `${way}:a`), 1, way);
-      await widen(cache);
-      assert.equal((await cache.read(`${way}:a`)).source, "near");
-      await changesHeard(cache, writer, [], `${way}:echo`);
-      assert.equal(await changesHeard(cache, writer, ["other"], `${way}:b`), 2, way);
-    }
-  });
-
-  test("a change that a narrower request has passed over", async (t) => {
-    const writer = plain(t);
-    const { cache, count } = await tapped(t);
-    declarePrefix(cache, "narrow:");
-    await become(cache, "narrow:a", undefined);
-    const asked = count("xread");
-    await eventually(() => count("xread") > asked + 3, "the cache waits for as long as it may");
-    await become(cache, "wide", undefined);
-    await writer.multi().set("wide", 1).set("narrow:a", 1).exec();
-    await become(cache, "wide", 1);
-  });
-
-  test("nothing, without room for entries", async (t) => {
-    const { cache, count } = await tapped(t, { maxEntries: 0 });
-    for (const value of [1, 2, 3]) {
-      await cache.set("roomless", value);
-      assert.deepEqual(await cache.read("roomless"), { value, source: "cluster" });
-    }
-    assert.deepEqual([count("xread"), count("invalidations"), cache.stats().entries], [0, 0, 0]);
-    const changed = heard(cache, "changed");
-    await eventually(() => cache.set("roomless", 4).then(() => changed.includes("roomless")), "a listener hears all the same");
-  });
-
-  test("the end of another's load, whose lease is outside its prefixes", async (t) => {
-    const cache = cacheOver(t, plain(t), { prefixes: ["leased:"] });
-    await become(cache, "leased:a", undefined);
-    const held = heldLoader(undefined);
-    const failing = assert.rejects(cacheOver(t, plain(t)).getOrLoad("leased:a", () => held.load().then(assert.fail)));
-    await eventually(() => held.calls, "it is being loaded");
-    const waiting = cache.getOrLoad("leased:a", async () => 1);
-    await cache.get("leased:b");
-    held.release();
-    assert.equal(await within("the load", waiting, PATIENT.leaseMs / 2), 1);
-    await failing;
-  });
-
-  test("a deferred write is made although keys that it does not hear of change all the time", async (t) => {
-    const writer = plain(t);
-    const { cache, client, line } = await tapped(t, { prefixes: ["deferred"], hardTimeoutMs: 600 });
-    await become(cache, "deferred", undefined);
-    line.cut();
-    await eventually(() => client.status !== "ready", "the client knows of the cut");
-    assert.equal(await cache.set("deferred", 1), "later");
-    line.lead(node.port);
-    await eventually(() => writer.incr("busy").then(() => cache.stats().waiting === 0), "nothing is left", 30_000, 0);
-    assert.equal(await writer.get("deferred"), "1");
-  });
+test("a cache hears only its prefixes, behind the client's keyPrefix", async (t) => {
+  const writer = plain(t);
+  assert.equal(await changesHeard(cacheOver(t, plain(t, { keyPrefix: "app:" })), writer, ["other"], "a", "app:"), 1);
+  const cache = cacheOver(t, plain(t, { keyPrefix: "app:" }), { prefixes: ["in:", Buffer.of(0xff)] });
+  assert.equal(await changesHeard(cache, writer, ["in:a", "app:out"], "in:a", "app:"), 1);
+  await become(cache, Buffer.of(0xff, 1), undefined);
+  for (const value of [2, 3]) {
+    await writer.set("app:out", value);
+    assert.deepEqual(await cache.read("out"), { value, source: "cluster" });
+  }
 });
 
-describe("a quiet cache", { concurrency: true }, () => {
+test("prefixes that cannot work are refused", (t) => {
+  assert.throws(() => cacheOver(t, plain(t), { prefixes: "in:" }), /must be an array/);
+  assert.throws(() => cacheOver(t, plain(t), { prefixes: Array(65).fill("in:") }), /at most 64/);
+});
+
+test("it hears the prefixes of its adapters, until the application wants more", async (t) => {
+  const writer = plain(t);
+  const ways = { read: (cache) => cache.get("own"), write: (cache) => cache.delete("own"), once: (cache) => cache.once("dropped", () => {}), positions: (cache) => cache.positions() };
+  declarePrefix({}, "a mock");
+  for (const [way, widen] of Object.entries(ways)) {
+    const cache = cacheOver(t, plain(t)).removeAllListeners();
+    declarePrefix(cache, `${way}:`);
+    assert.equal(await changesHeard(cache, writer, ["other"], `${way}:a`), 1, way);
+    await widen(cache);
+    assert.equal((await cache.read(`${way}:a`)).source, "near");
+    await changesHeard(cache, writer, [], `${way}:echo`);
+    assert.equal(await changesHeard(cache, writer, ["other"], `${way}:b`), 2, way);
+  }
+});
+
+test("after a widening it hears a change that the request under way passes over", async (t) => {
+  const writer = plain(t);
+  const { cache, count } = await tapped(t);
+  declarePrefix(cache, "narrow:");
+  await become(cache, "narrow:a", undefined);
+  const asked = count("xread");
+  await eventually(() => count("xread") > asked + 3, "the cache waits for as long as it may");
+  await become(cache, "wide", undefined);
+  await writer.multi().set("wide", 1).set("narrow:a", 1).exec();
+  await become(cache, "wide", 1);
+});
+
+test("it hears nothing without room for entries", async (t) => {
+  const { cache, count } = await tapped(t, { maxEntries: 0 });
+  for (const value of [1, 2, 3]) {
+    await cache.set("roomless", value);
+    assert.deepEqual(await cache.read("roomless"), { value, source: "cluster" });
+  }
+  assert.deepEqual([count("xread"), count("invalidations"), cache.stats().entries], [0, 0, 0]);
+  const changed = heard(cache, "changed");
+  await eventually(() => cache.set("roomless", 4).then(() => changed.includes("roomless")), "a listener hears all the same");
+});
+
+test("it notices the end of another's load, whose lease is outside its prefixes", async (t) => {
+  const cache = cacheOver(t, plain(t), { prefixes: ["leased:"] });
+  await become(cache, "leased:a", undefined);
+  const held = heldLoader(undefined);
+  const failing = assert.rejects(cacheOver(t, plain(t)).getOrLoad("leased:a", () => held.load().then(assert.fail)));
+  await eventually(() => held.calls, "it is being loaded");
+  const waiting = cache.getOrLoad("leased:a", async () => 1);
+  await cache.get("leased:b");
+  held.release();
+  assert.equal(await within("the load", waiting, PATIENT.leaseMs / 2), 1);
+  await failing;
+});
+
+test("a deferred write is made although keys that it does not hear of change all the time", async (t) => {
+  const writer = plain(t);
+  const { cache, client, line } = await tapped(t, { prefixes: ["deferred"], hardTimeoutMs: 600 });
+  await become(cache, "deferred", undefined);
+  line.cut();
+  await eventually(() => client.status !== "ready", "the client knows of the cut");
+  assert.equal(await cache.set("deferred", 1), "later");
+  line.lead(node.port);
+  await eventually(() => writer.incr("busy").then(() => cache.stats().waiting === 0), "nothing is left", 30_000, 0);
+  assert.equal(await writer.get("deferred"), "1");
+});
+
+describe("a cache that is not used", { concurrency: true }, () => {
   test("sends nothing, and catches up with its next read", async (t) => {
     const writer = plain(t);
     const { cache, client, sent } = await tapped(t, { prefixes: ["idle:"] });
@@ -181,16 +179,20 @@ describe("a quiet cache", { concurrency: true }, () => {
     await eventually(() => taps.every(({ count }, at) => count("xread") > asked[at]), "the others ask on");
   });
 
-  test("reports few hits while nothing is evicted", async (t) => {
-    const { cache, count } = await tapped(t, { prefixes: ["calm:"] });
-    const keys = Array.from({ length: 500 }, (_, n) => `calm:${n}`);
-    await plain(t).mset(keys.flatMap((key) => [key, 1]));
-    await become(cache, keys[0], 1);
-    await cache.getMany(keys);
-    const [touches, asked] = [count("touch"), count("xread")];
-    await cache.getMany(keys);
-    await eventually(() => count("touch") > touches && count("xread") > asked + 1, "some are reported");
-    assert.ok(count("touch") - touches <= 16 * (count("xread") - asked + 1));
+  test("looks less and less often for writes behind and for new shards", async (t) => {
+    const { cache, sent, count } = await tapped(t, { positions: [] });
+    await cache.ready();
+    cache.writeBehind("nothing").run(assert.fail);
+    const gapOf = (count) => {
+      let last = { count: count(), at: performance.now() };
+      return () => {
+        if (count() !== last.count) last = { count: count(), at: performance.now() };
+        return performance.now() - last.at;
+      };
+    };
+    const looks = gapOf(() => count("hkeys"));
+    const surveys = gapOf(() => sent.filter((words) => words.includes("FULL")).length);
+    await Promise.all([eventually(() => looks() > 500, "the worker slows down"), eventually(() => surveys() > 2_500, "the surveys slow down")]);
   });
 
   test("still works with a server that knows no CONFIRM", async (t) => {
@@ -202,6 +204,18 @@ describe("a quiet cache", { concurrency: true }, () => {
     for (const value of [1, 2]) await plain(t).set("earlier:a", value).then(() => become(cache, "earlier:a", value));
     assert.deepEqual([errors, count("CONFIRM")], [[], 1]);
   });
+});
+
+test("few hits are reported while nothing is evicted", async (t) => {
+  const { cache, count } = await tapped(t, { prefixes: ["calm:"] });
+  const keys = Array.from({ length: 500 }, (_, n) => `calm:${n}`);
+  await plain(t).mset(keys.flatMap((key) => [key, 1]));
+  await become(cache, keys[0], 1);
+  await cache.getMany(keys);
+  const [touches, asked] = [count("touch"), count("xread")];
+  await cache.getMany(keys);
+  await eventually(() => count("touch") > touches && count("xread") > asked + 1, "some are reported");
+  assert.ok(count("touch") - touches <= 16 * (count("xread") - asked + 1));
 });
 
 test("concurrent writes of one key leave together", async (t) => {

@@ -53,3 +53,20 @@ test("a report that is due keeps no process alive", (t) => {
   read("key", 1, 1);
   assert.deepEqual(process.getActiveResourcesInfo(), before);
 });
+
+test("reports are few while nothing is evicted, and keep up once something is", () => {
+  const { l1, read } = scheduled(1_000);
+  let reported = 0;
+  const follower = { logAt: () => void reported++ };
+  new HitReports(l1, {}, follower);
+  const start = performance.now();
+  const reportsIn = (from, to, turnover) => {
+    reported = 0;
+    for (let ms = from; ms < to; ms += Math.min(follower.betweenReads(turnover, start + ms), 500));
+    return reported;
+  };
+  reportsIn(0, 60_000, 0);
+  for (let n = 0; n < 1_000; n++) read(String(n), 1, 1);
+  assert.equal(reportsIn(60_000, 65_900, 0), 32);
+  assert.equal(reportsIn(66_000, 66_500, 100), 968);
+});
