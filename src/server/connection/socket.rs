@@ -164,6 +164,18 @@ impl Socket {
         self.with_stream(|stream| stream.is_ok_and(|stream| peek(stream).is_ok_and(|count| count > 0)))
     }
 
+    /// Ends when bytes have arrived that were not read, or the client has closed its end; in a simulation never.
+    pub async fn arrival(&self) {
+        while !self.is_abandoned() && !self.has_unread() {
+            poll_fn(|task| {
+                self.with_stream(|stream| {
+                    stream.map_or(Poll::Pending, |stream| stream.poll_read_ready(task).map(drop))
+                })
+            })
+            .await;
+        }
+    }
+
     /// Ends when the client has closed its end.
     pub async fn gone(&self) {
         while !self.is_abandoned() {

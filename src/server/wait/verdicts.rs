@@ -12,7 +12,7 @@ use slotcast_tracking::crowd::Wake;
 use slotcast_wire::args::Args;
 use slotcast_wire::reply::Reply;
 use tokio::sync::Notify;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::server::admin::health::verdict::health;
 use crate::server::connection::Connection;
@@ -22,10 +22,10 @@ use crate::server::push::mirrored::want_mirror;
 use crate::server::wait::pending::Deferred;
 
 impl Connection {
-    /// Waits, and answers.
-    pub(super) async fn carry_out(&mut self, verdict: &Verdict) -> Deferred {
+    /// Waits, and answers the request of this length.
+    pub(super) async fn carry_out(&mut self, verdict: &Verdict, length: usize) -> Deferred {
         match verdict {
-            Verdict::Read(reading) => return self.read_log(reading).await,
+            Verdict::Read(reading) => return self.read_log(reading, length).await,
             Verdict::ChangeUsers(wish) => {
                 self.change_users(wish, first_request(&self.input).0.as_args()).await
             }
@@ -150,7 +150,7 @@ impl Wake for Bell {
 /// XREAD BLOCK: a connection that waits for news in invalidation logs.
 impl Connection {
     /// Waits until there is something new to read, or the client has waited long enough or has gone.
-    async fn read_log(&mut self, reading: &Reading) -> Deferred {
+    async fn read_log(&mut self, reading: &Reading, length: usize) -> Deferred {
         let context = self.server.context.clone();
         let mut reading = reading.clone();
         let until = reading.block.and_then(|block| self.wait_until(block));
@@ -159,7 +159,9 @@ impl Connection {
         let is_standalone = reading.is_standalone;
         let (mirrored, replicated): (Vec<_>, Vec<_>) = (reading.streams.iter().map(|(_, shard, _)| *shard))
             .partition(|shard| is_standalone && context.rings.mirrors.all().contains_key(shard));
-        let mut is_last_try = false;
+        // A proof is of use at any time, so its wait need not hold up the requests behind it.
+        let gives_way = reading.confirms_since.is_some();
+        let mut is_last_try = gives_way && self.input.len() > length;
         loop {
             listening.reader().looks();
             self.session.renew_rights(&context);
@@ -188,10 +190,13 @@ impl Connection {
             drop(shards);
             let look = Instant::now() + ABANDONED_CHECK;
             let next = until.map_or(look, |until| until.min(look));
-            let rung = !is_gone && timeout_at(next, bell.0.notified()).await.is_ok();
             is_last_try = is_gone
-                || until.is_some_and(|until| Instant::now() >= until)
-                || !rung && self.socket.is_abandoned();
+                || tokio::select! {
+                    biased;
+                    () = self.socket.arrival(), if gives_way => true,
+                    () = bell.0.notified() => until.is_some_and(|until| Instant::now() >= until),
+                    () = sleep_until(next) => until == Some(next) || self.socket.is_abandoned(),
+                };
         }
     }
 }

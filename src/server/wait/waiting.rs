@@ -219,7 +219,7 @@ impl Connection {
         };
         match task {
             // Boxed, or every connection would have room for all that these hold.
-            Task::Session(verdict) => Box::pin(self.carry_out(verdict)).await,
+            Task::Session(verdict) => Box::pin(self.carry_out(verdict, pending.length)).await,
             Task::Afar(afar) => Box::pin(self.afar(afar)).await,
             Task::Copies(counting) => {
                 Box::pin(self.wait_for_copies(counting)).await;

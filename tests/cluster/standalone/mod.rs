@@ -6,6 +6,7 @@ mod failovers;
 mod fills;
 mod import_command;
 mod lasting_holds;
+mod logs;
 mod merging;
 mod moments;
 mod near_caches;
