@@ -24,6 +24,7 @@ pub struct Settings {
     pub routes: Vec<(SocketAddr, SocketAddr)>,
     /// A user whose password is its name.
     pub user: Option<&'static str>,
+    pub database: u32,
     pub max_staleness: Duration,
     /// The name of its write-behind queues.
     pub queues: String,

@@ -26,20 +26,20 @@ function address(text) {
   return { host, port: Number(port) };
 }
 
-/** @param {string} port @param {string} seeds @param {string} routes @param {string} user */
-function connect(port, seeds, routes, user) {
+/** @param {string} port @param {string} seeds @param {string} routes @param {string} user @param {number} db */
+function connect(port, seeds, routes, user, db) {
   const pairs = routes.split(",").filter(Boolean).map((route) => route.split("="));
   const natMap = Object.fromEntries(pairs.map(([node, relay]) => [node, address(relay)]));
   const nodes = seeds.split(",").map((seed) => natMap[seed] ?? address(seed));
   // The ready check is an INFO, which a restricted user may not send.
   const login = user ? { username: user, password: user, enableReadyCheck: false } : {};
   if (port === "Cluster") return new Cluster(nodes, { natMap, redisOptions: login });
-  return new Redis(port === "Sentinel" ? { ...login, sentinels: nodes, name: "mymaster" } : { ...login, ...nodes[0] });
+  return new Redis(port === "Sentinel" ? { ...login, db, sentinels: nodes, name: "mymaster" } : { ...login, db, ...nodes[0] });
 }
 
 /** @param {string} number @param {string[]} settings @returns {Promise<Reply>} */
-async function open(number, [port, seeds, routes, user, bound, queuesName, hasWorker]) {
-  const client = connect(port, seeds, routes, user).on("error", () => {}); // each command fails for itself
+async function open(number, [port, seeds, routes, user, database, bound, queuesName, hasWorker]) {
+  const client = connect(port, seeds, routes, user, Number(database)).on("error", () => {}); // each command fails for itself
   const cache = new NearCache(client, { maxStalenessMs: Number(bound), codec: { encode: String, decode: String } });
   cache.on("error", (error) => say("failure", "-", error));
   const queues = cache.writeBehind(queuesName);

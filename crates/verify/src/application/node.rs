@@ -58,11 +58,11 @@ impl NodeHost {
 
     /// Makes a cache, and returns its number.
     pub async fn open(&self, settings: &Settings) -> Result<u64, String> {
-        let Settings { port, seeds, routes, user, max_staleness, queues, has_worker } = settings;
+        let Settings { port, seeds, routes, user, database, max_staleness, queues, has_worker } = settings;
         let seeds = Vec::from_iter(seeds.iter().map(ToString::to_string)).join(",");
         let routes = Vec::from_iter(routes.iter().map(|(node, at)| format!("{node}={at}"))).join(",");
         let (user, bound, number) = (user.unwrap_or_default(), max_staleness.as_millis(), self.next_id.get());
-        let line = format!("open {port:?} {seeds} {routes} {user} {bound} {queues} {has_worker}");
+        let line = format!("open {port:?} {seeds} {routes} {user} {database} {bound} {queues} {has_worker}");
         self.ask(&line).await.map(|_| number).map_err(|failed| failed.why)
     }
 

@@ -36,7 +36,8 @@ impl RustCache {
             policy: Policy { lease: LEASE, ..Policy::default() },
             ..Options::new(settings.seeds.iter().map(ToString::to_string))
         };
-        let cache = NearCache::connect(options).await.map_err(|error| error.to_string())?;
+        let builder = NearCache::builder(options).database(settings.database);
+        let cache = builder.connect().await.map_err(|error| error.to_string())?;
         let (queues, mut tasks) = (cache.write_behind(&settings.queues), JoinSet::new());
         if settings.has_worker {
             tasks.spawn_local(work(queues.clone(), observer.clone()));

@@ -232,7 +232,7 @@ impl Fleet {
         if self.scene.setup.has(State::Db) {
             let strays = ask(asked, &["KEYS", &format!("{PREFIX}*")], HANG).await;
             if strays != Some(Frame::Array(Vec::new())) {
-                self.case.fail(format!("database 0, which only near caches use, has {strays:?}"));
+                self.case.fail(format!("database 0, which no workload uses, has {strays:?}"));
             }
         }
     }

@@ -63,7 +63,7 @@ impl Link {
         let setup = &case.scene.setup;
         let mut greeting = Vec::new();
         greeting.extend(setup.has(State::User).then(|| request(&["AUTH", USER, USER])));
-        greeting.extend(setup.has(State::Db).then(|| request(&["SELECT", DATABASE])));
+        greeting.extend(setup.has(State::Db).then(|| request(&["SELECT", &DATABASE.to_string()])));
         Link {
             case: case.clone(),
             connections: case.scene.nodes.iter().map(|_| None).collect(),

@@ -29,7 +29,7 @@ pub const NEAR_PREFIX: &str = "near:";
 /// The restricted user's name and password.
 pub const USER: &str = "app";
 /// The database of [`State::Db`].
-pub const DATABASE: &str = "3";
+pub const DATABASE: u32 = 3;
 
 /// Bytes of a value, and the longest pause between two rounds of a client.
 const SMALL: (usize, Duration) = (24, Duration::from_millis(60));

@@ -71,6 +71,7 @@ pub async fn abandon_writes(
         seeds: nodes.to_vec(),
         routes: Vec::new(),
         user: None,
+        database: 0,
         max_staleness: Duration::from_secs(2),
         queues: QUEUES.into(),
         has_worker: false,

@@ -51,7 +51,7 @@ impl Clients<'_> {
     pub async fn follow_changes(&self, lane: usize) {
         let (case, key) = (self.case, self.key(lane, "followed"));
         let mut rounds = self.rounds(&format!("the reader of lane {lane}, which waits for a hit"));
-        let (mut writer, mut writes) = (Link::operator(case).elsewhere(1), Writes::default());
+        let (mut writer, mut writes) = (Link::new(case).elsewhere(1), Writes::default());
         while rounds.begin().await {
             let (began, value) = (Instant::now(), case.scene.value(lane, writes.begin().into()));
             let fate = match writer.call(&key, &["SET", &key, &value]).await {

@@ -1,6 +1,4 @@
 //! Two near caches of one language, as in two instances of an application. They read, write, load and write behind.
-//!
-//! A near cache works only in database 0. It stays there, with keys of its own prefix, while other workloads use another.
 
 mod checks;
 mod clients;
@@ -16,7 +14,7 @@ use tokio::task::JoinSet;
 use crate::application::calls::{Notice, Observer, Port, Settings};
 use crate::application::{Application, Cache, Language};
 use crate::matrix::balancer;
-use crate::matrix::scene::{Case, LANE_SLOTS, LANES, NEAR_PREFIX, USER};
+use crate::matrix::scene::{Case, DATABASE, LANE_SLOTS, LANES, NEAR_PREFIX, USER};
 use crate::matrix::setup::{State, Way};
 use crate::matrix::workloads::near::checks::BOUND;
 use crate::matrix::workloads::near::clients::Clients;
@@ -93,6 +91,7 @@ async fn settings(
         seeds,
         routes: Vec::new(),
         user: scene.setup.has(State::User).then_some(USER),
+        database: if scene.setup.has(State::Db) { DATABASE } else { 0 },
         max_staleness: BOUND,
         queues: queues.unwrap_or_default(),
         has_worker: offset == 0,
