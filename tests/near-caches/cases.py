@@ -10,7 +10,7 @@ from typing import Any
 Json = dict[str, Any]
 OPTION = re.compile(r"([a-z_]+)=([\d.]+)")
 OPTIONS = {"ttl", "absent_ttl", "stale_for", "max_staleness", "timeout", "soft_timeout", "load_soft_timeout", "load_hard_timeout",
-           "refresh_at", "lease", "max_entries"}
+           "refresh_at", "lease", "max_entries", "database", "prefixes"}
 LOADER_ERROR = "the source is down"
 
 
@@ -33,13 +33,13 @@ class Case:
         return any(word in step.text.split() for step in self.steps for word in words)
 
     @property
-    def has_faults(self) -> bool:
-        return self.mentions("cut", "freeze", "trap")
+    def needs_relay(self) -> bool:
+        return self.mentions("cut", "freeze", "trap", "delay", "quiet", "received")
 
     @property
     def can_share_caches(self) -> bool:
         """Not if it disturbs a whole cache, as a short timeout can by opening a breaker, or counts what a whole cache does."""
-        disturbs = self.has_faults or bool(self.options) or "load-timeouts" in self.needs
+        disturbs = self.needs_relay or bool(self.options) or "load-timeouts" in self.needs
         return not disturbs and not self.mentions("close", "drop", "waiting", "dropped", "errors")
 
 
@@ -92,6 +92,8 @@ def value_of(word: str) -> Any:
 
 
 def command_of(words: list[str], key_of: Callable[[str], str]) -> list[str]:
+    if len(words) == 1:
+        return words
     name, key, *arguments = words
     if name == "SET":
         arguments[0] = json.dumps(value_of(arguments[0]))

@@ -1,9 +1,10 @@
-"""The network between one cache and one node, which a case can cut, freeze, or make delay a write."""
+"""The network between one cache and one node, which a case can cut, freeze, slow down, watch, or make delay a write."""
 
 import asyncio
 import contextlib
 import re
 import threading
+import time
 
 from proxy import Link, Proxy
 from resp import encode
@@ -22,7 +23,20 @@ class Relay(Proxy):
         self.has_trapped = asyncio.Event()
         self.deliveries = asyncio.Semaphore(0)
         self.closed = threading.Event()
+        self.reply_delay = 0.0
+        self.received = 0
+        self.last_traffic = time.monotonic()
         super().__init__(node_port)
+
+    def take_received(self) -> int:
+        with self.lock:
+            received = self.received
+            self.received = 0
+        return received
+
+    async def until_quiet(self, seconds: float) -> None:
+        while (left := self.last_traffic + seconds - time.monotonic()) > 0:
+            await asyncio.sleep(left)
 
     def close(self) -> None:
         super().close()
@@ -49,6 +63,7 @@ class Relay(Proxy):
     def pass_requests(self, link: Link) -> None:
         has_trapped = False
         for chunk in self.requests(link):
+            self.last_traffic = time.monotonic()
             with self.lock:
                 if link in self.trapped or (self.is_trapping and WRITE.search(chunk)):
                     self.trapped[link] = self.trapped.get(link, b"") + chunk
@@ -62,6 +77,10 @@ class Relay(Proxy):
 
     def pass_replies(self, link: Link) -> None:
         for chunk in self.chunks(link.server):
+            self.last_traffic = time.monotonic()
+            with self.lock:
+                self.received += len(chunk)
+            time.sleep(self.reply_delay)
             if DELIVERED in chunk:
                 self.loop.call_soon_threadsafe(self.deliveries.release)
             with contextlib.suppress(OSError):

@@ -5,12 +5,16 @@ import contextlib
 import json
 from typing import Any
 
-from caches import STEP_TIMEOUT_S, Cache, Caches, until
+from caches import PROBES, STEP_TIMEOUT_S, Cache, Caches, until
 from cases import Json, Variant, are_expected, call_of, command_of
-from resp import ReplyError, ask
+from resp import Connection, ReplyError
 
 # Unless a case says otherwise, a slow machine is not to look like an outage.
 PATIENT = {"max_staleness": 60, "timeout": 30, "soft_timeout": 30, "load_hard_timeout": 60}
+
+# No cache of the table uses this database.
+OTHER_DATABASE = 9
+NOISE_KEYS = 1000
 
 
 class Execution:
@@ -21,6 +25,9 @@ class Execution:
         self.pool = pool
         self.port = pool.ports[number % len(pool.ports)]
         self.options = PATIENT | self.case.options | ({} if variant.is_policy_in_calls else self.case.policy)
+        if self.options.get("prefixes"):
+            self.options["prefixes"] = [f"{{{number}:", *PROBES]
+        self.database = self.options.get("database", 0)
         self.policy = self.case.policy if variant.is_policy_in_calls else {}
         self.caches: dict[str, Cache] = {}
         self.started: dict[str, asyncio.Task[list[Json]]] = {}
@@ -48,7 +55,7 @@ class Execution:
         for cache, kind in {"a": self.variant.a, "b": self.variant.b}.items():
             if self.case.mentions(cache):
                 group = cache if self.case.can_share_caches else f"{self.number}{cache}"
-                self.caches[cache] = await stack.enter_async_context(self.pool.use(kind, group, self.options, self.case.has_faults))
+                self.caches[cache] = await stack.enter_async_context(self.pool.use(kind, group, self.options, self.case.needs_relay))
                 # A loader that a failed case still holds would keep its cache from closing.
                 stack.push_async_callback(self.call, cache, {"op": "release"})
 
@@ -79,6 +86,14 @@ class Execution:
                 await self.caches[cache].relay.has_trapped.wait()
             case ["deliver", cache]:
                 await self.caches[cache].relay.deliver()
+            case ["delay", cache, seconds]:
+                self.caches[cache].relay.reply_delay = float(seconds)
+            case ["quiet", cache, seconds]:
+                await self.caches[cache].relay.until_quiet(float(seconds))
+            case ["received", cache]:
+                return [{"value": self.caches[cache].relay.take_received()}]
+            case ["noise", place]:
+                await self.make_noise(place)
             case ["start", name, *action]:
                 self.started[name] = asyncio.create_task(self.act(action))
             case ["pending", name]:
@@ -90,7 +105,9 @@ class Execution:
                 await self.check(" ".join(action))
                 self.names[key] = self.last[0]["value"]
             case ["cluster", *command]:
-                return [{"value": await self.ask_cluster(command)}]
+                return [{"value": await self.ask_cluster(self.database, command)}]
+            case ["elsewhere", *command]:
+                return [{"value": await self.ask_cluster(OTHER_DATABASE, command)}]
             case [cache, "hears", *keys]:
                 for key in keys:
                     await self.hear(cache, key)
@@ -106,8 +123,20 @@ class Execution:
         await self.check(f"cluster SET {marker} 1")
         await self.check(f"until {cache} get {marker} -> 1 from near")
 
-    async def ask_cluster(self, words: list[str]) -> Any:
-        reply = await asyncio.to_thread(ask, self.port, *command_of(words, self.key_of))
+    async def make_noise(self, place: str) -> None:
+        """Changes 100 kB of keys."""
+        prefix = "other" if place == "outside" else self.key_of("k")
+        database = OTHER_DATABASE if place == "elsewhere" else self.database
+        await asyncio.to_thread(self.ask, database, "DEL", *(f"{prefix}{number:0100}" for number in range(NOISE_KEYS)))
+
+    def ask(self, database: int, *command: str) -> Any:
+        with Connection(self.port, timeout=STEP_TIMEOUT_S) as connection:
+            if database:
+                connection.call("SELECT", database)
+            return connection.call(*command)
+
+    async def ask_cluster(self, database: int, words: list[str]) -> Any:
+        reply = await asyncio.to_thread(self.ask, database, *command_of(words, self.key_of))
         return json.loads(reply) if words[0] == "GET" and reply else reply
 
     async def call(self, cache: str, *calls: Json) -> list[Json]:

@@ -31,8 +31,8 @@ SPACING_S = 0.03
 def variants_of(kinds: list[str]) -> Iterator[Variant]:
     rows = [line.split() for line in (HERE / "features.txt").read_text().splitlines() if not line.startswith("#")]
     kinds_with = {feature: set(having) for feature, *having in rows}
-    # The stale cases and the outages wait longest, so they begin first.
-    for file in sorted((HERE / "table").glob("*.txt"), key=lambda file: (file.stem not in ("stale", "outages", "closing"), file)):
+    # The stale cases, the outages and the idle caches wait longest, so they begin first.
+    for file in sorted((HERE / "table").glob("*.txt"), key=lambda file: (file.stem not in ("stale", "outages", "closing", "fleet"), file)):
         for case in read_cases(file):
             able = [kind for kind in kinds if all(kind in kinds_with[feature] for feature in case.needs)]
             for a, b in itertools.permutations(able, 2) if case.is_mixed else zip(able, able):
