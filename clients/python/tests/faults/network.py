@@ -1,13 +1,14 @@
 """Relays between the caches and the nodes' standalone ports. The writer and the nodes do not go through them."""
 
+import queue
 import time
 from contextlib import contextmanager
 
-from proxy import Proxy
+from proxy import Proxy, spawn
 
 PAUSE = 0.02
-# Per pause. That is less than the heartbeats alone take, so a slow stream falls ever further behind, and is never silent.
-SLOW_BYTES = 2
+# A slow stream takes so many times as long. It falls ever further behind, while its heartbeats stay less than the bound apart.
+SLOWDOWN = 1.7
 
 
 class Relay(Proxy):
@@ -26,15 +27,25 @@ class Relay(Proxy):
         finally:
             self.streams.discard(link)
 
+    def arrivals(self, link):
+        """The server's chunks with their times, however long the caller takes for each."""
+        chunks = queue.SimpleQueue()
+
+        def receive():
+            for data in self.chunks(link.server):
+                chunks.put((data, time.monotonic()))
+            chunks.put(None)
+
+        spawn(receive)
+        return iter(chunks.get, None)
+
     def pass_replies(self, link):
-        for data in self.chunks(link.server):
+        for data, arrived in self.arrivals(link):
             while (text := self.network.held_text) and text in data:
                 self.held.add(link)
                 time.sleep(PAUSE)
             self.held.discard(link)
-            while data and link in self.streams and self.network.has_slow_streams:
-                link.client.sendall(data[:SLOW_BYTES])
-                data = data[SLOW_BYTES:]
+            while link in self.streams and (since := self.network.slow_since) and time.monotonic() < since + (arrived - since) * SLOWDOWN:
                 time.sleep(PAUSE)
             link.client.sendall(data)
 
@@ -42,7 +53,8 @@ class Relay(Proxy):
 class Network:
     def __init__(self, ports):
         """Takes the standalone port of each node."""
-        self.has_slow_streams = False
+        # Since when the streams are slow, if they are.
+        self.slow_since = None
         # A reply that contains these bytes waits.
         self.held_text = None
         self.relays = {node: Relay(self, port) for node, port in ports.items()}

@@ -71,10 +71,10 @@ def cut_from_all_nodes(trial):
 
 def slow_streams(trial):
     """Heartbeats keep arriving, ever later."""
-    trial.network.has_slow_streams = True
+    trial.network.slow_since = time.monotonic()
     for _ in range(3):
         trial.outlast_bound()
-    trial.network.has_slow_streams = False
+    trial.network.slow_since = None
 
 
 def rolling_restart(trial):
