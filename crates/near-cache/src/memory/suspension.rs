@@ -19,9 +19,9 @@ impl L1 {
     }
 
     /// Whether an entry's last proof is from before the last suspension.
+    #[inline]
     pub(crate) fn is_suspended(&self, found: &Found) -> bool {
-        let suspended_at = Duration::from_micros(self.suspended_at.load(Ordering::Acquire));
-        found.verified_at.unwrap_or_default() < suspended_at
+        found.verified_at.map_or(0, micros) < self.suspended_at.load(Ordering::Acquire)
     }
 }
 

@@ -238,11 +238,13 @@ impl Loading {
         work: impl FnOnce(Load) -> Work,
     ) -> Loaded {
         let Fetching { counts, breaker, l1, demand, .. } = &*self.fetching;
-        if demand.is_behind() {
-            Box::pin(self.fetching.catch_up(key, policy)).await;
-        }
         let mut now = self.fetching.now();
         let mut here = self.look(key, policy, readable, now);
+        if here.age != Age::Fresh && demand.is_behind() {
+            Box::pin(self.fetching.catch_up(key, policy)).await;
+            now = self.fetching.now();
+            here = self.look(key, policy, readable, now);
+        }
         // The stream may report a load's own write before the reply does.
         if here.age == Age::Gone
             && let Some(stored) = self.flights.storing(key, l1.changed_key(key))
