@@ -31,6 +31,8 @@ export class Link {
   #silences = new WeakMap();
   /** The node of a cluster at which this process follows what it can. @type {{ node: Redis, address: string } | undefined} */
   #home;
+  /** The one before, which is not chosen next. @type {Redis | undefined} */
+  #failed;
   /** Slots by which a node was asked for a log that it does not have. @type {WeakMap<Redis, Set<number>>} */
   #lacking = new WeakMap();
 
@@ -90,7 +92,7 @@ export class Link {
   replicaOf(slot) {
     const { connection } = this;
     if ("nodes" in connection && (!this.#home || this.#transport.routes.nodeAt(this.#home.address) !== this.#home.node)) {
-      const nodes = connection.nodes();
+      const nodes = connection.nodes().filter((node) => node !== this.#failed);
       const node = nodes[Math.floor(Math.random() * nodes.length)];
       this.#home = node && { node, address: `${node.options.host}:${node.options.port}` };
     }
@@ -103,8 +105,10 @@ export class Link {
     this.#lacking.set(node, (this.#lacking.get(node) ?? new Set()).add(slot));
   }
 
-  /** The chosen node has failed to give a proof. */
-  chooseAgain() {
+  /** A node gives no proofs. @param {string} address */
+  leave(address) {
+    if (this.#home?.address !== address) return;
+    this.#failed = this.#home.node;
     this.#home = undefined;
   }
 

@@ -138,12 +138,14 @@ export class LogReader {
     this.#watched.add(address);
     for (let cursors = this.#take(address); cursors.length; cursors = this.#take(address)) {
       const due = cursors.filter((cursor) => this.#needsTransaction(cursor, address));
+      if (due.length === cursors.length) link.leave(address);
       // A shard that doesn't answer must not hold up the others.
       if (due.length) await within("a shard", Promise.all(due.map((cursor) => this.#read(cursor))), RETRY_MS).catch(() => {});
       const longestMs = owner.betweenReads(this.#turnover);
       this.#turnover = 0;
+      this.attend();
       const taken = this.#take(address);
-      const idle = taken.filter(({ isReading, log }) => !isReading && !link.isDown(log.history));
+      const idle = taken.filter((cursor) => this.#mayListen(cursor, address));
       const isTroubled = idle.length < taken.length || idle.some(({ log }) => this.#isLate(log));
       if (taken.length && !idle.some(({ hasNews }) => hasNews)) await this.#listen(address, idle, Math.min(longestMs, isTroubled ? RETRY_MS : Infinity));
       for (const cursor of cursors) if (link.isDown(cursor.log.history)) cursor.isResuming = false;
@@ -152,6 +154,16 @@ export class LogReader {
       this.attend();
     }
     this.#watched.delete(address);
+  }
+
+  /**
+   * In a cluster a replica goes on giving proofs while a transaction waits for a leader that is gone. A standalone port may hold the whole
+   * XREAD for such a shard, and news that only the transaction can bring would end every wait.
+   * @param {Cursor} cursor @param {string} address
+   */
+  #mayListen({ isReading, hasNews, log }, address) {
+    const isBusy = isReading || this.#parts.link.isDown(log.history);
+    return !isBusy || (address !== "" && !hasNews && !this.#isEarlier(address));
   }
 
   /** @param {string} address */
@@ -205,7 +217,7 @@ export class LogReader {
       for (const [name, entries] of /** @type {[Buffer, LogEntry[]][] | null} */ (reply) ?? []) {
         const at = names.indexOf(name.toString());
         const cursor = cursors[at];
-        if (cursor.id === ids[at] && !cursor.isReading && !cursor.hasEnded) this.#takeNews(cursor, entries, askedAt, socket);
+        if (cursor.id === ids[at] && !cursor.hasEnded) this.#takeNews(cursor, entries, askedAt, socket);
       }
     } catch (error) {
       if (isUnknownOption(error) && !isEarlier) return void this.#earlier.add(socket);
@@ -251,9 +263,7 @@ export class LogReader {
 
   /** @param {Cursor} cursor */
   async #read(cursor) {
-    const now = performance.now();
-    if (cursor.address !== this.#parts.link.addressOf(cursor.slot)) this.#parts.link.chooseAgain();
-    Object.assign(cursor, { isReading: true, isResuming: false, hasNews: false, askedAt: now, atLeaderUntil: now + AT_LEADER_MS });
+    Object.assign(cursor, { isReading: true, isResuming: false, hasNews: false, askedAt: performance.now() });
     await this.#readOn(cursor).catch((error) => this.#parts.owner.pauseAfter(error));
     cursor.isReading = false;
   }
@@ -261,11 +271,11 @@ export class LogReader {
   /** @param {Cursor} cursor */
   async #readOn(cursor) {
     const { owner } = this.#parts;
-    const { log, askedAt } = cursor;
+    const { log, id, askedAt } = cursor;
     const { confirmed } = log;
     const generation = this.#generation;
     const found = await this.#transact(cursor);
-    if (cursor.hasEnded || generation !== this.#generation) return;
+    if (cursor.hasEnded || cursor.id !== id || generation !== this.#generation) return;
     if (found.history !== log.history) return owner.lookElsewhere(cursor, found.history);
     const changes = /** @type {LogEntry[]} */ (found.replies[1]);
     // Changes carry the exact lineage, in every release.
@@ -275,6 +285,7 @@ export class LogReader {
     // After a pause, fetching the entries again costs less than reading so many changes.
     if (log.isPaused && changes.length === MAX_CHANGES) return owner.end(cursor);
     log.confirm(found.index);
+    cursor.atLeaderUntil = askedAt + AT_LEADER_MS;
     cursor.gone.clear();
     this.#apply(cursor, changes);
     const last = changes.at(-1)?.[0].toString() ?? cursor.id;
@@ -283,7 +294,7 @@ export class LogReader {
     cursor.hasNews = changes.length === MAX_CHANGES || (floor !== found.floor && floor >= indexOf(last));
     cursor.advance(!cursor.hasNews && indexOf(last) <= found.index ? idAfter(found.index) : last);
     if (cursor.hasNews) return;
-    log.verifiedAt = askedAt;
+    log.verifiedAt = Math.max(log.verifiedAt, askedAt);
     log.isPaused = false;
   }
 
