@@ -1,6 +1,6 @@
 """A signal handler may raise anywhere in a call. Each test raises at one place after another, and checks the cache from another thread.
 
-The places are the lines of the package. With --long they are its instructions, and the lines of all that it calls.
+The places are the lines of the package. --long adds, once for all tests, its instructions and the lines of all that it calls.
 """
 
 import asyncio
@@ -13,6 +13,7 @@ import threading
 import time
 from functools import partial
 from pathlib import Path
+from typing import ClassVar
 
 import pytest
 import slotcast_near_cache
@@ -39,8 +40,10 @@ class TimeLimitError(Exception):
 class Injector:
     """Raises the first time that a call reaches a place which no earlier call has reached as often."""
 
+    _finer_places: ClassVar[set] = set()
+
     def __init__(self, kinds=(Interrupt, TimeLimitError)):
-        self.places = set()
+        self._lines = set()
         # Their tracebacks keep the interrupted frames alive, as an error reporter would.
         self.raised = []
         self._kinds = itertools.cycle(kinds)
@@ -67,10 +70,11 @@ class Injector:
             return None
         frame.f_trace_opcodes = IS_LONG and is_ours
         if event in ("line", "opcode"):
-            place = (id(code), frame.f_lasti)
+            place = (id(code), frame.f_lasti, event)
             visit = self._visits[place] = self._visits.get(place, 0) + 1
-            if visit <= (2 if IS_LONG and is_ours else 1) and (place, visit) not in self.places:
-                self.places.add((place, visit))
+            tried = self._lines if is_ours and event == "line" else self._finer_places
+            if visit <= (2 if IS_LONG and is_ours else 1) and (place, visit) not in tried:
+                tried.add((place, visit))
                 self.raised.append(next(self._kinds)(f"{code.co_filename}:{frame.f_lineno}, instruction {frame.f_lasti}"))
                 raise self.raised[-1]
         return self._trace

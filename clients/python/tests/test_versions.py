@@ -11,8 +11,8 @@ import pytest
 from fixtures import IS_LONG, Case
 
 SHORT = [f"test_servers.{kind}.test_tls_with_a_user_in_the_url" for kind in ("Threads", "Asyncio")]
-SHORT += ["test_reads.Threads.test_other_commands_are_followed_by_fresh_reads"]
-LONG = ["test_reads", "test_servers", "test_network", "test_processes"]
+SHORT += ["test_reads.Threads.test_other_commands_are_followed_by_fresh_reads", "test_host.Logs.test_pushes_are_not_logged"]
+LONG = ["test_reads", "test_servers", "test_network", "test_processes", "test_costs.Threads", "test_overlap", "test_host.Logs"]
 HIREDIS = "hiredis==3.5.0"
 
 
