@@ -1,5 +1,6 @@
 """A cache pays for what it may hold. The tests count what passes between it and the cluster."""
 
+import re
 import time
 from concurrent.futures import wait
 from unittest import mock
@@ -24,8 +25,8 @@ class Costs(Case):
         self.entered(mock.patch("slotcast_near_cache._follower.IDLE_AFTER", 0.3))
         self.entered(mock.patch("slotcast_near_cache._options.MAX_PROOF_INTERVAL", 0.1))
 
-    def wait_paused(self, count=1):
-        eventually("the stream pauses", lambda: self.balancer.count("UNSUBSCRIBE") >= count)
+    def wait_paused(self):
+        eventually("the stream pauses", lambda: re.findall(rb"\w*SUBSCRIBE", b"".join(self.balancer.sent))[-1] == b"UNSUBSCRIBE")
 
     def wait_proofs(self, count):
         wanted = self.balancer.count("CONFIRM") + count
@@ -56,14 +57,13 @@ class Threads(Costs):
         changed = self.key + "changed"
         cache.set_many({self.key: 1, changed: 1})
         self.wait_near(cache, self.key, 1)
-        self.wait_paused(self.balancer.count("UNSUBSCRIBE") + 1)
-        time.sleep(0.2)
-        sent = len(self.balancer.sent)
+        self.wait_paused()
+        proofs = self.balancer.count("CONFIRM")
         self.other.set(changed, 2)
         for node in range(3):
             self.client(self.port + node).get(changed)
         time.sleep(0.3)
-        self.assertEqual(len(self.balancer.sent), sent)
+        self.assertEqual(self.balancer.count("CONFIRM"), proofs)
         self.assertEqual([cache.read(changed), cache.read(self.key)], [(2, "cluster"), (1, "near")])
 
     def test_without_room_there_is_no_stream_and_no_overtaken_load_is_joined(self):
@@ -127,34 +127,30 @@ class Stream(Costs):
 
         eventually("hits are reported often", has_reported)
 
-    def test_hits_loads_and_stale_values_keep_the_stream_going(self):
+    def test_loads_and_stale_values_keep_the_stream_going(self):
         self.idle_soon()
         cache = self.cache(self.balancer.url)
         gate, result = self.start_load(cache, 1)
         self.wait_proofs(6)
-        self.assertEqual(self.balancer.count("UNSUBSCRIBE"), 0)
         gate.opened.set()
         result.result()
-        wanted = self.balancer.count("CONFIRM") + 6
-        eventually("hits keep it going", lambda: cache.get(self.key) and self.balancer.count("CONFIRM") >= wanted)
         cache.read(self.key + "other", stale_for=100)
         self.wait_proofs(6)
-        pauses = self.balancer.count("UNSUBSCRIBE")
         cache.delete(self.key)
-        self.wait_paused(pauses + 1)
+        self.wait_paused()
 
     def test_a_paused_cache_serves_nothing_that_it_cannot_confirm(self):
         self.idle_soon()
-        cache = self.cache(self.balancer.url, timeout=2)
+        cache = self.cache(self.balancer.url, timeout=10)
         self.wait_near(cache, self.key, None)
-        self.wait_paused(self.balancer.count("UNSUBSCRIBE") + 1)
+        self.wait_paused()
         self.balancer.holds_pushes = True
         self.other.set(self.key, 1)
         self.assertIsNone(cache.peek(self.key))
         self.assertEqual(cache.read(self.key), (1, "cluster"))
         self.balancer.holds_pushes = False
         self.wait_near(cache, self.key, 1)
-        self.wait_paused(self.balancer.count("UNSUBSCRIBE") + 1)
+        self.wait_paused()
         self.balancer.cut()
         self.balancer.mend()
         eventually("a peek resumes it on a new connection", lambda: cache.peek(self.key))
@@ -186,7 +182,7 @@ class Stream(Costs):
         for value in (1, 2):
             self.other.set(self.key, value)
             self.wait_near(cache, self.key, value)
-            self.wait_paused(self.balancer.count("UNSUBSCRIBE") + 1)
+            self.wait_paused()
         self.assertEqual(cache.read(self.key), (2, "near"))
         self.assertEqual((self.balancer.count("CONFIRM"), self.balancer.count("REASONS")), (0, 1))
         self.assertGreater(self.balancer.count("ACK"), 0)

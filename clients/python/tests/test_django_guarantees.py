@@ -94,7 +94,7 @@ class Outages(BackendCase):
                 self.assertRaises(UnavailableError, cache.lock("a").acquire)
             self.assertRaises(UnavailableError, strict.get, "a")
             balancer.mend()
-            eventually("the outage is over", lambda cache=cache, room=room: cache.add(room, 1))
+            eventually("the outage is over", lambda cache=cache: cache.set_many({"a": 1}) == [])
 
     def check_misses(self, cache):
         calls = [("get", ["a", 5], 5), ("get_many", ["ab"], {}), ("has_key", ["a"], False), ("set_many", [{"a": 1}], ["a"])]

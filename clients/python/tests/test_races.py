@@ -79,6 +79,14 @@ class Races(unittest.TestCase):
         self.confirm(age_ms=60_000)
         self.assertIsNotNone(self.cache.peek("k"))
 
+    def test_a_hit_puts_the_pause_off(self):
+        self.confirm()
+        is_idle = self.cache._engine.follower._is_idle
+        self.assertTrue(self.is_kept())
+        self.assertEqual([is_idle(0), is_idle(4.9), is_idle(5)], [False, False, True])
+        self.cache.get("k")
+        self.assertEqual([is_idle(6), is_idle(10.9), is_idle(11)], [False, False, True])
+
     def test_a_request_that_has_queued_past_its_deadline_is_sent_once(self):
         steps = self.requests(-1).send([("PING",)])
         self.assertEqual(next(steps).seconds, 1)

@@ -40,7 +40,8 @@ class Engine:
         self.is_stopped = Signal()
         self.is_closed = False
         # A cache that has no room has no stream, and a thread only during an outage.
-        self._watcher = Worker("slotcast-outage", partial(watch_outage, nodes, self.health, self.patience, self.is_stopped))
+        watch = partial(watch_outage, nodes, self.health, self.patience, self.is_stopped)
+        self._watcher = Worker("slotcast-outage", watch, "has a call look for the outage's end now and then")
         self._nodes = nodes
         self._turns = Turns(is_ordered, merge_window=self.patience)
         self._operations: set[Operation] = set()
@@ -218,6 +219,7 @@ class Engine:
         mark = Mark(key)
         operation.defer(self.memory.unmark, mark)
         self.memory.mark(mark)
+        self.wake([key])
         return mark
 
     def fetch(self, operation: Operation, requests: Requests, keys: list[str]) -> Steps[dict[str, Entry]]:
@@ -242,7 +244,6 @@ class Engine:
         """Only a fetch makes an entry. After a write it lets the next read hit, and gives stale serving its value."""
         with self.memory.lock:
             keys = [key for key in keys if self.stream.hears(key) and self._turns.is_first(turn, key) and self._may_keep(key)]
-        self.wake(keys)
         now = clock()
         with suppress(NearCacheError):
             yield from self.fetch(operation, Requests(self._nodes, self.health, now, now + self.patience, self.patience, False), keys)

@@ -36,7 +36,7 @@ BELL_BYTES = 4096
 
 class Follower:
     def __init__(self, nodes: Nodes, options: Options, memory: Memory, stream: Stream, health: Health, derived: set[str]) -> None:
-        self.worker = Worker("slotcast-invalidations", self._run)
+        self.worker = Worker("slotcast-invalidations", self._run, "reads everything from the cluster")
         # Set by the first heartbeat for the present prefixes, or when waiting for it makes no sense.
         self.has_tried = Signal()
         # The same after a pause.

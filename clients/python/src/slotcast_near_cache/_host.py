@@ -16,8 +16,10 @@ MAX_JOIN = 1.5
 class Worker:
     """Runs `work` in at most one thread at a time."""
 
-    def __init__(self, name: str, work: Callable[[], None]) -> None:
+    def __init__(self, name: str, work: Callable[[], None], loss: str) -> None:
         self._name = name
+        # What the cache does without this thread.
+        self._loss = loss
         self._work = work
         # Only the worker's own threads take this, and no signal interrupts those.
         self._running = threading.Lock()
@@ -63,7 +65,7 @@ class Worker:
     def _warn(self, reason: str) -> None:
         if not self._has_warned:
             self._has_warned = True
-            logger.warning("%s: the near cache works without %s, and keeps no entry that it cannot watch", reason, self._name)
+            logger.warning("%s, so the near cache %s", reason, self._loss)
 
 
 def is_uwsgi_master() -> bool:

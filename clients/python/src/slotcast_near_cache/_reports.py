@@ -30,7 +30,7 @@ class Reporter:
     def __init__(self, nodes: Nodes, memory: Memory) -> None:
         self._nodes = nodes
         self._memory = memory
-        self._worker = Worker("slotcast-hits", self._run)
+        self._worker = Worker("slotcast-hits", self._run, "reports no hits")
         self._is_due = threading.Event()
         self._stop = Signal()
         self._next_quiet_report = NEVER
