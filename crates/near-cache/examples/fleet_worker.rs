@@ -30,7 +30,9 @@ async fn keep_reading(cache: NearCache, keys: Vec<String>, period: Duration) {
 fn print_counts(cache: &NearCache) {
     let stats = cache.stats();
     let reads = stats.hits + stats.misses + stats.bypassed;
-    println!(r#"{{"hits": {}, "reads": {reads}, "flushes": {}}}"#, stats.hits, stats.flushed);
+    // A subscription can begin with a flush, and a push can bring one.
+    let flushes = stats.flushed + stats.invalidated_slots;
+    println!(r#"{{"hits": {}, "reads": {reads}, "flushes": {flushes}}}"#, stats.hits);
 }
 
 #[tokio::main(flavor = "current_thread")]
