@@ -183,7 +183,11 @@ impl Drop for Ticket {
         if let Some(earlier) = self.earlier {
             line.writes.retain(|number, (class, turn)| {
                 let now = *turn.borrow();
-                let ends = *number < self.number && now != Turn::Running && own.supersedes(*class, earlier);
+                // A `del` that has not shared this turn still needs the cluster for its answer.
+                let has_answer =
+                    *class != Class::Del || own == Class::Del || line.follows_value.contains_key(number);
+                let is_passed = *number < self.number && now != Turn::Running;
+                let ends = is_passed && has_answer && own.supersedes(*class, earlier);
                 if ends {
                     turn.send_replace(earlier);
                 }
@@ -191,5 +195,22 @@ impl Drop for Ticket {
             });
         }
         line.advance();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_del_that_another_thread_has_passed_is_still_sent_for_its_answer() {
+        let turns = Arc::<Turns>::default();
+        let key = Bytes::from_static(b"key");
+        let mut del = turns.ticket(&key, Class::Del);
+        let mut put = turns.ticket(&key, Class::Put);
+        assert_eq!(put.turn().await, Turn::Running);
+        put.supersede(Some(Turn::Overwritten));
+        drop(put);
+        assert_eq!(del.turn().await, Turn::Running);
     }
 }
