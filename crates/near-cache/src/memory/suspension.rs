@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::memory::l1::{Found, L1, micros};
 
 impl L1 {
-    /// The cache stops hearing of changes. The times of its proofs are kept, since `stale_for` counts from them.
+    /// The cache stops hearing of changes. The times of its proofs are kept, since `NearCache::verified` reports them.
     pub(crate) fn suspend(&self, now: Duration) {
         self.suspended_at.store(micros(now).saturating_add(1), Ordering::Release);
     }

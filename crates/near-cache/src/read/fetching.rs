@@ -142,9 +142,12 @@ impl Fetching {
 
     /// What an entry is good for. One that was loaded in an outage is as fresh as the start of its load, though no quorum confirms it.
     pub(crate) fn age(&self, key: &[u8], found: &Found, policy: &Policy, now: Duration) -> Age {
-        let age = match policy.age(found, self.max_staleness, now) {
-            age if self.l1.is_suspended(found) => unconfirmed(age, policy),
-            age => age,
+        let age = if self.l1.is_suspended(found) {
+            // Changes went unheard while the cluster was well, which no `stale_for` excuses. Only a write made since is newer.
+            let verified_at = self.recovery.lock().deferred_since(key);
+            unconfirmed(policy.age(&Found { verified_at, ..found.clone() }, self.max_staleness, now), policy)
+        } else {
+            policy.age(found, self.max_staleness, now)
         };
         if age != Age::Gone {
             return age;

@@ -439,6 +439,7 @@ impl Task {
         if self.policy.lease.is_zero() || !matches!(self.here.age, Age::Gone | Age::Over) {
             return;
         }
+        fetching.demand.note_need();
         let is_open = fetching.breaker.is_open(self.shard);
         self.is_patient = !is_open || fetching.is_heard(key, fetching.now());
         if self.is_patient && is_open {

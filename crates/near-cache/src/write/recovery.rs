@@ -558,6 +558,12 @@ impl Recovery {
         })
     }
 
+    /// When the application made the write that is deferred for this key.
+    pub(crate) fn deferred_since(&self, key: &[u8]) -> Option<Duration> {
+        let intent = self.intents.get(key)?;
+        (intent.stage != Stage::First && !intent.is_loaded).then_some(intent.since)
+    }
+
     /// When the load began whose value waits for this key.
     pub(crate) fn loaded_since(&self, key: &[u8]) -> Option<Duration> {
         self.intents.get(key)?.loaded_since

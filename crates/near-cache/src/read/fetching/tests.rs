@@ -283,3 +283,50 @@ fn ones_own_waiting_value_is_marked_unless_it_is_known_to_be_the_newest() {
     strict.l1.take(&Push::Heartbeat(vec![(AT, 0)]), Some(soon)).unwrap();
     assert_eq!(read(&strict), (Some("own".into()), Some(Missed::Unverified)));
 }
+
+/// It has suspended the stream after a quarter of an hour.
+fn suspended(stale_for: Duration) -> Fetching {
+    let fetching = fetching(stale_for);
+    fetching.l1.take(&Push::Heartbeat(vec![(AT, 0)]), Some(HOUR / 4)).unwrap();
+    fetching.l1.suspend(HOUR / 4);
+    fetching
+}
+
+fn age_at(fetching: &Fetching, key: &[u8], now: Duration) -> Age {
+    fetching.age(key, &fetching.find(key, now).unwrap(), &fetching.policy, now)
+}
+
+#[test]
+fn what_is_from_before_a_suspension_is_not_even_served_stale() {
+    let fetching = suspended(HOUR);
+    let token = Value { content: content("old"), stamp: AT, expires_at: None, taken_at: Duration::ZERO };
+    assert!(fetching.l1.fill(b"scope", token));
+    assert_eq!(age_at(&fetching, b"scope", HOUR * 3 / 4), Age::Gone);
+}
+
+#[test]
+fn a_write_that_is_deferred_after_a_suspension_is_served_for_stale_for() {
+    let stale_for = Duration::from_secs(60);
+    let made = HOUR * 3 / 4;
+    let fetching = suspended(stale_for);
+    let mut recovery = fetching.recovery.lock();
+    let number = recovery.intend(&fetching.l1, &KEY, content("new"), (2 * HOUR, None), made).unwrap();
+    recovery.tried(&fetching.l1, &KEY, number, Attempt::Failed, false);
+    drop(recovery);
+    let ages = [made, made + stale_for, made + 2 * stale_for].map(|now| age_at(&fetching, &KEY, now));
+    assert_eq!(ages, [Age::Unheard, Age::Unheard, Age::Gone]);
+}
+
+#[tokio::test]
+async fn a_cache_without_room_needs_the_stream_for_its_reads_only_if_they_may_take_a_lease() {
+    for lease in [Duration::ZERO, HOUR] {
+        let demand = Arc::new(Demand::new(false));
+        let fetching = Arc::into_inner(with_node(|_| "there").await).unwrap();
+        let fetching = Arc::new(Fetching { demand: demand.clone(), ..fetching });
+        let loading = Arc::new(Loading::new(Arc::new(Recovering::new(fetching)), Events::default()));
+        let policy = Policy { lease, soft_timeout: HOUR, hard_timeout: HOUR, ..Policy::default() };
+        let loaded = loading.obtain(b"other", &policy, |_| true, |_| Box::pin(std::future::pending())).await;
+        assert_eq!(loaded.unwrap().0, content("there"));
+        assert_eq!(demand.take_need(false), !lease.is_zero());
+    }
+}
