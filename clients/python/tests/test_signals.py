@@ -224,12 +224,15 @@ class Signals(Case):
             await cache.get_or_load(key, lambda: 1)
             await asyncio.gather(cache.set(key, 2), cache.get(key))
 
-        async def check(key):
-            await asyncio.gather(*asyncio.all_tasks() - {asyncio.current_task()}, return_exceptions=True)
+        async def check(key, others):
+            await asyncio.gather(*others, return_exceptions=True)
             await cache.set(key, 3)
             self.assertEqual(await cache.get(key), 3)
             self.check_at_rest(cache)
 
-        loop.run_until_complete(check(self.key))
-        self.each_place(lambda _: loop.run_until_complete, lambda run, key: run(calls(key)), lambda run, key: run(check(key)))
+        def run_check(_, key):
+            loop.run_until_complete(asyncio.wait_for(check(key, asyncio.all_tasks(loop)), PATIENCE / 2))
+
+        run_check(None, self.key)
+        self.each_place(lambda _: None, lambda _, key: loop.run_until_complete(calls(key)), run_check)
         loop.run_until_complete(cache.close())

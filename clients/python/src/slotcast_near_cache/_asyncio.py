@@ -27,17 +27,17 @@ class AsyncNearCache(BaseCache):
         """The key's value, or None."""
         if entry := self._memory.hit(key, clock()):
             return ready(entry.value)
-        return self._begin(mapped(self._steps(self._here().read_many, [key], None), lambda reads: reads[0].value))
+        return self._begin(mapped(self._here().read_many, lambda reads: reads[0].value), [key], None)
 
     def get_many(self, keys: Iterable[str]) -> Pending[list[Any]]:
         """A value or None for each key, in their order."""
-        return self._begin(mapped(self._steps(self._here().read_many, keys, None), lambda reads: [read.value for read in reads]))
+        return self._begin(mapped(self._here().read_many, lambda reads: [read.value for read in reads]), keys, None)
 
     def get_or_load(self, key: str, loader: Callable[[], Any], *, ttl: float | None = None, stale_for: float | None = None) -> Pending[Any]:
         """The key's value. If the cluster has none either, stores what `loader()` returns, which is awaited if it can be."""
         if entry := self._memory.hit(key, clock(), True):
             return ready(entry.value)
-        return self._begin(mapped(self._steps(self._loads_here().read, key, loader, ttl, stale_for), lambda read: read.value))
+        return self._begin(mapped(self._loads_here().read, lambda read: read.value), key, loader, ttl, stale_for)
 
     def read(
         self, key: str, loader: Callable[[], Any] | None = None, *, ttl: float | None = None, stale_for: float | None = None
@@ -45,7 +45,7 @@ class AsyncNearCache(BaseCache):
         """Like `get`, or with a loader like `get_or_load`, and also says where the value came from."""
         if entry := self._memory.hit(key, clock(), loader is not None):
             return ready(Read(entry.value, "near"))
-        return self._begin(self._steps(self._loads_here().read, key, loader, ttl, stale_for))
+        return self._begin(self._loads_here().read, key, loader, ttl, stale_for)
 
     def set(self, key: str, value: Any, *, ttl: float | None = None) -> Pending[None]:
         """Writes the value to the cluster."""
@@ -53,19 +53,19 @@ class AsyncNearCache(BaseCache):
 
     def set_many(self, values: Mapping[str, Any], *, ttl: float | None = None) -> Pending[None]:
         """Like `set` for each key, in shared round trips. It is not atomic."""
-        return self._begin(self._steps(self._writes_here().set_many, values, ttl))
+        return self._begin(self._writes_here().set_many, values, ttl)
 
     def delete(self, key: str) -> Pending[bool]:
         """Removes the key everywhere, and says whether it existed. Loads that are under way will not be stored."""
-        return self._begin(mapped(self._steps(self._writes_here().delete_many, [key]), bool))
+        return self._begin(mapped(self._writes_here().delete_many, bool), [key])
 
     def delete_many(self, keys: Iterable[str]) -> Pending[int]:
         """Like `delete` for each key. Returns how many existed."""
-        return self._begin(self._steps(self._writes_here().delete_many, keys))
+        return self._begin(self._writes_here().delete_many, keys)
 
     def execute(self, commands: Iterable[Command], *, keys: Iterable[str] | None) -> Pending[list[Any]]:
         """Sends commands that change `keys` (None: any key) at most once and without a fence. Returns their RESP2 replies."""
-        return self._begin(self._steps(self._writes_here().execute, commands, keys))
+        return self._begin(self._writes_here().execute, commands, keys)
 
     def cached(
         self, name: str | None = None, *, key: Callable[..., str] | None = None, ttl: float | None = None, stale_for: float | None = None
@@ -86,7 +86,7 @@ class AsyncNearCache(BaseCache):
     async def close(self) -> None:
         """Refuses new calls, waits for those under way, and disconnects. Raises `UncertainError` if a write among them fails."""
         try:
-            await self._begin(self._steps(self._here().close))
+            await self._begin(self._here().close)
         finally:
             await self._pool().close()
             await asyncio.to_thread(self._engine.join_threads)
@@ -117,15 +117,13 @@ class AsyncNearCache(BaseCache):
                 for steps in self._tasks.pop(loop, {}).values():
                     steps.close()
 
-    def _steps(self, body: Callable[..., Steps[T]], *arguments: Any) -> Steps[T]:
-        return self._engine.run(body, *arguments)
-
-    def _begin(self, steps: Steps[T]) -> Pending[T]:
+    def _begin(self, body: Callable[..., Steps[T]], *arguments: Any) -> Pending[T]:
         try:
             loop = asyncio.get_running_loop()
         except RuntimeError:
-            return self._begin_in_loop(steps)
+            return self._begin_in_loop(body, *arguments)
         self._forget_closed_loops()
+        steps = self._engine.run(body, *arguments)
         try:
             return self._begin_task(loop, steps)
         except BaseException:
@@ -147,8 +145,8 @@ class AsyncNearCache(BaseCache):
         tasks[task] = steps
         return outcome(task)
 
-    async def _begin_in_loop(self, steps: Steps[T]) -> T:
-        return await self._begin(steps)
+    async def _begin_in_loop(self, body: Callable[..., Steps[T]], *arguments: Any) -> T:
+        return await self._begin(body, *arguments)
 
     async def _run(self, steps: Steps[T], step: Step) -> T:
         if inspect.getgeneratorstate(steps) == inspect.GEN_CLOSED:
@@ -200,8 +198,11 @@ def without_keys(error: NearCacheError) -> NearCacheError:
     return stand_in
 
 
-def mapped(steps: Steps[T], convert: Callable[[T], U]) -> Steps[U]:
-    return convert((yield from steps))
+def mapped(body: Callable[..., Steps[T]], convert: Callable[[T], U]) -> Callable[..., Steps[U]]:
+    def converted(*arguments: Any) -> Steps[U]:
+        return convert((yield from body(*arguments)))
+
+    return converted
 
 
 async def ready(value: T) -> T:
