@@ -30,13 +30,19 @@ async function tapped(t, options, edit = (bytes) => bytes) {
   return { cache: cacheOver(t, client, options), client, line, sent, count };
 }
 
+/** Gives how long a count has stood still, as far as the calls have seen. */
+function gapOf(count) {
+  let last = { count: count(), at: performance.now() };
+  return () => {
+    if (count() !== last.count) last = { count: count(), at: performance.now() };
+    return performance.now() - last.at;
+  };
+}
+
 /** A cache that follows asks at least twice a second. */
 function untilSilent(sent) {
-  let last = { length: -1, at: 0 };
-  return eventually(() => {
-    if (sent.length !== last.length) last = { length: sent.length, at: performance.now() };
-    return performance.now() - last.at > 1_500;
-  }, "nothing is sent any more");
+  const gap = gapOf(() => sent.length);
+  return eventually(() => gap() > 1_500, "nothing is sent any more");
 }
 
 /** How many changes a cache hears of when these keys and then `own` are written. */
@@ -183,13 +189,6 @@ describe("a cache that is not used", { concurrency: true }, () => {
     const { cache, sent, count } = await tapped(t, { positions: [] });
     await cache.ready();
     cache.writeBehind("nothing").run(assert.fail);
-    const gapOf = (count) => {
-      let last = { count: count(), at: performance.now() };
-      return () => {
-        if (count() !== last.count) last = { count: count(), at: performance.now() };
-        return performance.now() - last.at;
-      };
-    };
     const looks = gapOf(() => count("hkeys"));
     const surveys = gapOf(() => sent.filter((words) => words.includes("FULL")).length);
     await Promise.all([eventually(() => looks() > 500, "the worker slows down"), eventually(() => surveys() > 2_500, "the surveys slow down")]);
