@@ -41,7 +41,7 @@ impl Audience for Listening {
 }
 
 impl Observer for Listening {
-    fn observe(&self, index: u64, _author: Option<u64>, effects: &[Effect]) {
+    fn observe(&self, index: u64, _database: u32, _author: Option<u64>, effects: &[Effect]) {
         let touched = effects.iter().map(|effect| match effect {
             Effect::Key { slot, key, .. } => Touched::Key(*slot, key),
             Effect::Flushed => Touched::All,

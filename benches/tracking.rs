@@ -97,7 +97,7 @@ impl Audience for Told {
 }
 
 impl Observer for Told {
-    fn observe(&self, _index: u64, author: Option<u64>, effects: &[Effect]) {
+    fn observe(&self, _index: u64, _database: u32, author: Option<u64>, effects: &[Effect]) {
         self.0.observe(GroupId(1), author, effects);
     }
 

@@ -12,12 +12,14 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::interest::Interest;
-use crate::ring::{Cursor, Next, Ring};
+use crate::ring::{Cursor, Extent, Next, Ring};
 
 /// From so many readers on, the task wakes them.
 const FEW: usize = 8;
 /// Segments of one log that are sifted at a time. If more is new, all readers are woken and search it themselves.
 const MAX_SIFTED: usize = 4;
+/// Likewise if the distinct interests have more prefixes in all: the readers can search side by side, and without the lock.
+const MAX_PREFIXES: usize = 2048;
 
 /// What news wakes.
 pub trait Wake: Send + Sync {
@@ -64,11 +66,18 @@ impl Group {
     }
 }
 
+/// How far a ring is sifted, and its floor at that time.
+#[derive(Default)]
+struct Sifted {
+    cursor: Cursor,
+    floor: u64,
+}
+
 #[derive(Default)]
 struct State {
     groups: HashMap<Interest, Group>,
-    /// By ring: how far it is sifted.
-    sifted: HashMap<u64, Cursor>,
+    /// By ring.
+    sifted: HashMap<u64, Sifted>,
 }
 
 /// All readers.
@@ -88,7 +97,7 @@ impl Crowd {
         let State { groups, sifted } = &mut *self.state.lock();
         let group = groups.entry(interest.clone()).or_insert_with(|| Group {
             readers: Vec::new(),
-            quiet_after: sifted.iter().map(|(ring, cursor)| (*ring, cursor.index)).collect(),
+            quiet_after: sifted.iter().map(|(ring, sifted)| (*ring, sifted.cursor.index)).collect(),
         });
         group.readers.push(reader.clone());
         self.count.fetch_add(1, Ordering::SeqCst);
@@ -121,9 +130,9 @@ impl Crowd {
         let mut count = 0;
         for ring in rings.clone() {
             count += 1;
-            let cursor = sifted.entry(ring.id).or_default();
-            if !ring.is_all_seen(cursor) {
-                sift_ring(ring, cursor, groups);
+            let sifted = sifted.entry(ring.id).or_default();
+            if !ring.is_all_seen(&sifted.cursor) {
+                sift_ring(ring, sifted, groups);
             }
         }
         if sifted.len() > count {
@@ -136,14 +145,18 @@ impl Crowd {
 }
 
 /// Moves the cursor to the ring's end, and wakes each group that wants a change on the way, or all where that cannot be told.
-fn sift_ring(ring: &Ring, cursor: &mut Cursor, groups: &mut HashMap<Interest, Group>) {
+fn sift_ring(ring: &Ring, sifted: &mut Sifted, groups: &mut HashMap<Interest, Group>) {
+    let cursor = &mut sifted.cursor;
+    let prefixes: usize = groups.keys().map(|interest| interest.prefixes.len()).sum();
+    let segments = if prefixes > MAX_PREFIXES { 0 } else { MAX_SIFTED };
     let mut quiet = Vec::from_iter(groups.iter_mut());
     let mut concerned = Vec::new();
-    let head = ring.extent().head;
+    let Extent { floor, head, .. } = ring.extent();
     let is_at_end = |cursor: &Cursor| cursor.index >= head && !cursor.is_midway();
     let mut is_known = false;
-    let mut has_left_segment = false;
-    for _ in 0..MAX_SIFTED {
+    // A small log forgets a segment as it closes it.
+    let mut has_left_segment = std::mem::replace(&mut sifted.floor, floor) != floor;
+    for _ in 0..segments {
         let Next::Stretch(stretch) = ring.next(cursor) else { break };
         stretch.walk(cursor, |_, record| {
             concerned.extend(quiet.extract_if(.., |(interest, _)| interest.wants(record)));
@@ -191,7 +204,7 @@ impl Listening {
         let state = self.crowd.state.lock();
         let Some(group) = state.groups.get(&self.interest) else { return };
         for (ring, cursor) in cursors {
-            if let Some((quiet_after, sifted)) =
+            if let Some((quiet_after, Sifted { cursor: sifted, .. })) =
                 group.quiet_after.get(&ring.id).zip(state.sifted.get(&ring.id))
                 && sifted.lineage == cursor.lineage
                 && (*quiet_after..sifted.index).contains(&cursor.index)
@@ -263,7 +276,12 @@ mod tests {
 
     #[test]
     fn a_reader_sleeps_through_other_changes_and_does_not_fall_off_the_log() {
-        let scene = Scene::new(100_000);
+        for limit in [32_000, 1 << 20] {
+            sleeps_through_other_changes(Scene::new(limit));
+        }
+    }
+
+    fn sleeps_through_other_changes(scene: Scene) {
         let shop = scene.join(b's');
         let mut cursor = Cursor::at(9, 0);
         let mut wakes = 0;

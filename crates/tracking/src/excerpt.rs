@@ -85,7 +85,7 @@ impl Excerpt {
             let stretch = match ring.next(&cursor) {
                 Next::Stretch(stretch) => stretch,
                 Next::Nothing => {
-                    self.is_complete = cursor.index <= ring.extent().head;
+                    self.is_complete = cursor.index.max(after.ms) <= ring.extent().head;
                     self.searched = cursor.index;
                     return;
                 }
@@ -175,6 +175,7 @@ mod tests {
             excerpt.is_complete.then_some(excerpt.searched)
         };
         assert_eq!([end(10, 7), end(13, 7), end(10, 5), end(14, 7)], [Some(13), Some(13), None, None]);
+        assert!(!Excerpt::after(&ring(), id(14, 0), StreamId::MAX, 7, &Interest::ALL).is_complete);
     }
 
     #[test]

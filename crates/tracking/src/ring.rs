@@ -606,7 +606,7 @@ mod tests {
                         let from = floor + u64::from(amount) % (head - floor + 1);
                         readers.push((Cursor::at(9, from), from, Vec::new()));
                     }
-                    _ => ring.retire(at as u64 * 1000, 100_000, limit),
+                    _ => _ = ring.retire(at as u64 * 1000, 100_000, limit),
                 }
             }
             for (mut cursor, from, mut seen) in readers {

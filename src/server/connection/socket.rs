@@ -136,8 +136,8 @@ impl Socket {
     }
 
     fn has_ended(stream: &TcpStream) -> bool {
-        let would_block = || Err::<(), _>(io::ErrorKind::WouldBlock.into());
-        match SockRef::from(stream).peek(&mut [MaybeUninit::uninit()]) {
+        let peek = || SockRef::from(stream).peek(&mut [MaybeUninit::uninit()]);
+        match peek() {
             Ok(0) => true,
             // It has sent more requests, and may have closed behind them.
             Ok(_) => {
@@ -145,8 +145,8 @@ impl Socket {
                 ready.is_some_and(|ready| ready.is_ok_and(|ready| ready.is_read_closed()))
             }
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                // From here on readiness means news.
-                let _ = stream.try_io(Interest::READABLE, would_block);
+                // From here on readiness means news. The second peek keeps the readiness of bytes that have come since the first.
+                let _ = stream.try_io(Interest::READABLE, peek);
                 false
             }
             Err(_) => true,
