@@ -1,12 +1,15 @@
 """A cache pays for what it may hold. The tests count what passes between it and the cluster."""
 
 import re
+import socket
 import time
 from concurrent.futures import wait
+from contextlib import suppress
 from unittest import mock
 
 from balancer import Balancer
 from slotcast_near_cache import UnavailableError
+from slotcast_near_cache._subscription import Subscription
 
 from clusters import SingleNode
 from fixtures import Blocking, Case, eventually, shared_node, url
@@ -65,6 +68,25 @@ class Threads(Costs):
         time.sleep(0.3)
         self.assertEqual(self.balancer.count("CONFIRM"), proofs)
         self.assertEqual([cache.read(changed), cache.read(self.key)], [(2, "cluster"), (1, "near")])
+
+    def test_a_stale_for_that_only_hits_have_named_keeps_the_stream_going(self):
+        self.idle_soon()
+        for method in ("read", "get_or_load"):
+            cache = self.cache(self.balancer.url)
+            self.other.set(self.key, 1)
+            self.wait_near(cache, self.key, 1)
+            getattr(cache, method)(self.key, broken, stale_for=100)
+            self.wait_proofs(8)
+            self.other.delete(self.key)
+            self.wait_paused()
+            self.assertEqual(cache.stats().entries, 0)
+
+    def test_without_room_the_check_of_the_server_leaves_time_for_the_call(self):
+        self.balancer.on_request = lambda chunk: b"PREFIXES" in chunk and "swallow"
+        cache = self.cache([self.balancer.url] * 8, max_entries=0, timeout=1.25)
+        with suppress(UnavailableError):
+            cache.get(self.key)
+        self.assertLessEqual(self.balancer.count("HELLO"), 3)
 
     def test_without_room_there_is_no_stream_and_no_overtaken_load_is_joined(self):
         cache = self.cache(self.balancer.url, max_entries=0)
@@ -155,6 +177,16 @@ class Stream(Costs):
         self.balancer.mend()
         eventually("a peek resumes it on a new connection", lambda: cache.peek(self.key))
 
+    def test_the_applications_default_socket_timeout_does_not_end_a_pause(self):
+        self.idle_soon()
+        pair = socket.socketpair()
+        pair[0].settimeout(0.01)
+        self.entered(mock.patch("slotcast_near_cache._follower.socket.socketpair", return_value=pair))
+        self.cache(self.balancer.url).get(self.key)
+        self.wait_paused()
+        time.sleep(0.5)
+        self.assertEqual(self.balancer.count("IDENTIFY"), 1)
+
     def test_caches_spread_over_the_nodes(self):
         balancers = [self.balancer, self.entered(Balancer(self.port))]
         for _ in range(40):
@@ -186,6 +218,19 @@ class Stream(Costs):
         self.assertEqual(cache.read(self.key), (2, "near"))
         self.assertEqual((self.balancer.count("CONFIRM"), self.balancer.count("REASONS")), (0, 1))
         self.assertGreater(self.balancer.count("ACK"), 0)
+
+    def test_without_reasons_proofs_stay_young_enough_to_guess_an_expiry(self):
+        replica_lag = 0.15
+        for max_staleness in (1, 2, 3, 4, 10):
+            options = self.cache(max_staleness=max_staleness)._options
+            connection = mock.Mock()
+            stream = mock.Mock(logs={1: mock.Mock(confirmed=0)}, positions=list)
+            subscription = Subscription(connection, options, stream, mock.Mock(), is_modern=False)
+            with mock.patch("slotcast_near_cache._subscription.clock", return_value=0):
+                subscription.subscribe((b"",), 0)
+            words = connection.send_command.call_args.args
+            oldest_proof = subscription.next_question() + words[words.index("HEARTBEAT") + 1] / 1000 + replica_lag
+            self.assertLess(oldest_proof, options.max_expiry_lag, max_staleness)
 
     def test_a_user_with_only_the_first_releases_subcommands_is_served_too(self):
         self.idle_soon()

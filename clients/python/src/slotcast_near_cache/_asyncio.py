@@ -35,7 +35,7 @@ class AsyncNearCache(BaseCache):
 
     def get_or_load(self, key: str, loader: Callable[[], Any], *, ttl: float | None = None, stale_for: float | None = None) -> Pending[Any]:
         """The key's value. If the cluster has none either, stores what `loader()` returns, which is awaited if it can be."""
-        if entry := self._memory.hit(key, clock(), True):
+        if entry := self._memory.hit(key, clock(), True, stale_for):
             return ready(entry.value)
         return self._begin(mapped(self._loads_here().read, lambda read: read.value), key, loader, ttl, stale_for)
 
@@ -43,7 +43,7 @@ class AsyncNearCache(BaseCache):
         self, key: str, loader: Callable[[], Any] | None = None, *, ttl: float | None = None, stale_for: float | None = None
     ) -> Pending[Read]:
         """Like `get`, or with a loader like `get_or_load`, and also says where the value came from."""
-        if entry := self._memory.hit(key, clock(), loader is not None):
+        if entry := self._memory.hit(key, clock(), loader is not None, stale_for):
             return ready(Read(entry.value, "near"))
         return self._begin(self._loads_here().read, key, loader, ttl, stale_for)
 

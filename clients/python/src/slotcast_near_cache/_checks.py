@@ -42,7 +42,7 @@ def lasting_reason(error: BaseException) -> str | None:
     return None
 
 
-def check_server(nodes: Nodes, seconds: float) -> Steps[bool]:
+def check_server(nodes: Nodes, seconds: float, deadline: float) -> Steps[bool]:
     """Does for a cache without a stream what the first subscription does for others. Says whether a node has passed."""
     refusal = None
     for _ in range(len(nodes)):
@@ -58,6 +58,8 @@ def check_server(nodes: Nodes, seconds: float) -> Steps[bool]:
             nodes.leave(route)
             if reason := lasting_reason(error):
                 refusal = f"{nodes.address(route)} {reason}"
+        if clock() >= deadline:
+            break
     if refusal:
         raise ConfigurationError(refusal)
     return False

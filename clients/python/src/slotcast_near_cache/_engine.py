@@ -170,7 +170,7 @@ class Engine:
         if self.options.has_room and not self.is_stopped.is_set and self.follower.worker.ensure_running(clock()):
             yield from self._await_stream(turn)
         elif not self._is_server_checked and not self.health.is_down:
-            self._is_server_checked = yield from check_server(self._nodes, self.patience)
+            self._is_server_checked = yield from check_server(self._nodes, self.patience, turn.called + self.options.timeout / 2)
         if (has_fallback or operation.fails_fast) and not self.health.admits_request(clock()):
             raise UnavailableError("the cluster is down")
         deadline = turn.called + (self.patience if is_hurried else self.options.timeout)

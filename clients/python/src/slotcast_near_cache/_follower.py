@@ -92,6 +92,8 @@ class Follower:
         try:
             self._ear, bell = socket.socketpair()
             with self._ear, bell:
+                # The application's default timeout would end each pause as a failure of the node.
+                self._ear.setblocking(True)
                 bell.setblocking(False)
                 self._bell = bell
                 self._used = clock()

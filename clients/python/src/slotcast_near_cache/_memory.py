@@ -111,7 +111,7 @@ class Memory:
             values = filter(None, map(self._last_value, self._entries)) if self.longest_stale_for else ()
             return bool(self._marks) or any(now < value.expires + self.longest_stale_for for value in values)
 
-    def hit(self, key: str, now: float, must_exist: bool = False) -> Entry | None:
+    def hit(self, key: str, now: float, must_exist: bool = False, stale_for: float | None = None) -> Entry | None:
         """Takes no lock. `is_current` is read last, because the stream removes entries before it extends the trust."""
         entry = self._entries.get(key)
         if entry is None or now >= entry.log.trusted_until or now >= entry.expires or not entry.is_current:
@@ -122,6 +122,9 @@ class Memory:
         elif not entry.is_hit_queued and len(self._hits) < self._options.max_entries:
             self._hits.append(key)
             entry.is_hit_queued = True
+        if stale_for and stale_for > self.longest_stale_for:
+            # The stream must not pause now, or a delete would go unheard and its value be served as stale.
+            self.longest_stale_for = stale_for
         entry.is_used = True
         self.stats.near += 1
         return entry

@@ -50,10 +50,10 @@ class Subscription:
 
     def subscribe(self, prefixes: tuple[bytes, ...], database: int) -> dict[int, list[Any]]:
         filters = [word for prefix in prefixes for word in (b"PREFIX", prefix) if b"" not in prefixes]
-        interval_ms = self._options.proof_interval * 1000
+        interval_ms = self._interval() * 1000
         # CONFIRM brings its own heartbeat. After an ACK the node's timer must.
         modern = ("DB", database, "REASONS", "BURST", BURST, "MAXDELAY", MAX_DELAY_US, "HEARTBEAT", int(2 * interval_ms))
-        options = modern if self._is_modern else ("HEARTBEAT", int(interval_ms / 2))
+        options = modern if self._is_modern else ("HEARTBEAT", int(interval_ms))
         self._asked = self._answered = self._owes_since = clock()
         self._is_asking = False
         self._evictions = None
@@ -77,7 +77,7 @@ class Subscription:
         if self._is_asking:
             return None
         is_confirmed = self._stream.logs and all(log.confirmed > NEVER for log in self._stream.logs.values())
-        interval = self._options.proof_interval
+        interval = self._interval()
         return self._asked + (interval if is_confirmed else min(interval, HURRIED_INTERVAL))
 
     def ask(self, now: float) -> None:
@@ -114,6 +114,10 @@ class Subscription:
         elif message[0] in (b"inv", b"inv-changes") and self._stream.on_keys(message, now):
             self._reporter.on_evictions(now)
         return False
+
+    def _interval(self) -> float:
+        """A proof by ACK gets two intervals old. Were that more than `max_expiry_lag`, expiries would be taken for deletes."""
+        return self._options.proof_interval / (1 if self._is_modern else 2)
 
     def _on_answer(self, evictions: object, now: float) -> None:
         self._answered = self._asked

@@ -25,11 +25,11 @@ class NearCache(BaseCache):
 
     def get_or_load(self, key: str, loader: Callable[[], Any], *, ttl: float | None = None, stale_for: float | None = None) -> Any:
         """The key's value. If the cluster has none either, stores what `loader()` returns."""
-        return (self._memory.hit(key, clock(), True) or self.read(key, loader, ttl=ttl, stale_for=stale_for)).value
+        return (self._memory.hit(key, clock(), True, stale_for) or self.read(key, loader, ttl=ttl, stale_for=stale_for)).value
 
     def read(self, key: str, loader: Callable[[], Any] | None = None, *, ttl: float | None = None, stale_for: float | None = None) -> Read:
         """Like `get`, or with a loader like `get_or_load`, and also says where the value came from."""
-        if entry := self._memory.hit(key, clock(), loader is not None):
+        if entry := self._memory.hit(key, clock(), loader is not None, stale_for):
             return Read(entry.value, "near")
         return self._run(self._loads_here().read, key, loader, ttl, stale_for)
 
