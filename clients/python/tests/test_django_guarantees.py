@@ -12,7 +12,7 @@ from slotcast_near_cache import ConfigurationError, UnavailableError, UncertainE
 from slotcast_near_cache._prefixes import heard_prefixes
 from slotcast_near_cache.django import SlotcastCache
 
-from fixtures import Gate, eventually, shared_node, url
+from fixtures import PATIENCE, Gate, eventually, shared_node, url
 from resp import Connection
 
 PAGE = Path(__file__).resolve().parents[3] / "docs/reference/django.md"
@@ -159,6 +159,17 @@ class Composed(BackendCase):
             return await self.backend().aget_or_set("a", lambda: id(asyncio.get_running_loop())) == id(asyncio.get_running_loop())
 
         self.assertTrue(asyncio.run(call()))
+
+    def test_get_or_set_in_an_event_loop_waits_for_no_callable_which_might_need_that_loop(self):
+        cache = self.backend(**PATIENT)
+        gate, first = self.start_get_or_set(cache.get_or_set, "a", 1)
+
+        async def call():
+            return cache.get_or_set("a", lambda: 2)
+
+        self.assertEqual(self.threads.submit(asyncio.run, call()).result(PATIENCE / 2), 2)
+        gate.opened.set()
+        self.assertEqual((first.result(), cache.get("a")), (2, 2))
 
     def test_a_new_version_gets_the_clusters_value(self):
         balancer = self.entered(Balancer(self.port))

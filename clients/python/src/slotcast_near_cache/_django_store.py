@@ -1,5 +1,6 @@
 """The calls of the Django backend on its near cache, some of which `NearCache` does not offer."""
 
+import asyncio
 import fnmatch
 import glob
 import re
@@ -30,7 +31,8 @@ class Store:
         return [read.value for read in self._run(self._cache._here().read_many, keys, None)]
 
     def load(self, key: str, loader: Callable[[], bytes | None], ttl: float) -> Read:
-        return self._run(self._cache._loads_here().read, key, loader, ttl, None)
+        """A caller that blocks an event loop waits for no other load: that of `aget_or_set` needs the loop for its callable."""
+        return self._run(self._cache._loads_here().read, key, loader, ttl, None, not is_in_event_loop())
 
     def set_many(self, values: Mapping[str, bytes], ttl: float) -> None:
         self._run(self._cache._writes_here().set_many, values, ttl)
@@ -65,6 +67,14 @@ class Store:
                     return removed
         finally:
             forget()
+
+
+def is_in_event_loop() -> bool:
+    try:
+        asyncio.get_running_loop()
+    except RuntimeError:
+        return False
+    return True
 
 
 def is_text(key: bytes) -> bool:

@@ -42,8 +42,15 @@ class Loads:
         self._running: dict[str, Load] = {}
 
     def read(
-        self, operation: Operation, key: str, loader: Callable[[], Any] | None, ttl: float | None, stale_for: float | None
+        self,
+        operation: Operation,
+        key: str,
+        loader: Callable[[], Any] | None,
+        ttl: float | None,
+        stale_for: float | None,
+        may_wait: bool = True,
     ) -> Steps[Read]:
+        """Without `may_wait`, the reader takes over from a load that is under way."""
         engine = self._engine
         if loader is None:
             return (yield from engine.read_many(operation, [key], stale_for))[0]
@@ -57,7 +64,7 @@ class Loads:
         awaited = None
         while True:
             turn = engine.join(operation, Turn([key], clock()))
-            found = yield from self._find(operation, turn, key, stale_for, awaited)
+            found = yield from self._find(operation, turn, key, stale_for, awaited, may_wait)
             engine.leave(turn)
             if isinstance(found, Read):
                 return found
@@ -74,7 +81,9 @@ class Loads:
             else:
                 return (yield from self._stale_or_raise(load, load.outcome, stale_for))
 
-    def _find(self, operation: Operation, turn: Turn, key: str, stale_for: float, awaited: Load | None) -> Steps[Read | tuple[Load, Role]]:
+    def _find(
+        self, operation: Operation, turn: Turn, key: str, stale_for: float, awaited: Load | None, may_wait: bool
+    ) -> Steps[Read | tuple[Load, Role]]:
         """The turn keeps another load from storing between the fetch and this choice."""
         engine = self._engine
         mark = absence = None
@@ -85,7 +94,7 @@ class Loads:
                 return read
             # What has overtaken a load may be a value, so a reader waits only once a fetch has found none.
             fetched = engine.fetched_for(key, turn)
-            if (found := self._under_way(key, clock(), awaited, fetched)) and (found[1] == "join" or fetched):
+            if may_wait and (found := self._under_way(key, clock(), awaited, fetched)) and (found[1] == "join" or fetched):
                 return found
             mark = engine.mark(operation, key)
             entry = (yield from engine.fetch(operation, requests, [key]))[key]
@@ -97,7 +106,7 @@ class Loads:
             if last and clock() < last.expires and (stale := engine.stale(key, stale_for)):
                 return stale
         with self._memory.lock:
-            if found := self._under_way(key, clock(), awaited, absence, is_cut_off=absence is None):
+            if may_wait and (found := self._under_way(key, clock(), awaited, absence, is_cut_off=absence is None)):
                 return found
             load = Load(mark or engine.mark(operation, key), absence, clock())
             operation.defer(self._end, load)
