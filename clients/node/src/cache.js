@@ -116,7 +116,7 @@ export class NearCache extends EventEmitter {
     const audience = { change: (...change) => changes.change(...change), changeSlots: (...change) => changes.changeSlots(...change) };
     const forget = (/** @type {string} */ key) => this.#changes.forget(key);
     const hearing = new Hearing(this, remote.prefix, { prefixes: this.#options.prefixes, hasRoom: hasRoom(this.#options) });
-    const database = (this.#database = new Database(remote.client, { selected: () => changes.forgetAll(), switched: (number) => this.#restartIn(number) }));
+    const database = (this.#database = new Database(remote.client, { selected: () => this.#leaveDatabase(), switched: (number) => this.#restartIn(number) }));
     const link = new Link(client, { id, name }, database.number, report);
     /** @type {import("./follower.js").Demand} */
     const demand = {
@@ -150,7 +150,7 @@ export class NearCache extends EventEmitter {
     const ending = { closing, closed: this.#closed.signal, accept: this.#drain.add.bind(this.#drain) };
     const written = (/** @type {string} */ key) => changes.written(key);
     const shared = { remote, follower, order, options: this.#options, report };
-    const writer = (this.#writer = new Writer({ ...shared, ...ending, recovery, newest, l1, values, written }));
+    const writer = (this.#writer = new Writer({ ...shared, ...ending, database, recovery, newest, l1, values, written }));
     this.#reads = new Reads({ ...shared, ...holders, writer, contentOf: (key) => this.#contentOf(key) });
     if (!this.#options.positions && !this.#options.onFirstSync && !this.#options.onColdStart) return;
     this.#startup = new Startup(this.#options, follower, report);
@@ -313,6 +313,11 @@ export class NearCache extends EventEmitter {
   /** Whether a write or a load is under way or deferred. @param {Loads} loads */
   #hasWork(loads) {
     return this.#writer.pending.size + this.#recovery.size + this.#deferred.size + loads.size > 0;
+  }
+
+  #leaveDatabase() {
+    this.#changes.forgetAll();
+    this.#writer.leaveDatabase();
   }
 
   /** @param {number} database */

@@ -17,13 +17,18 @@ function onSelect(client, selected) {
   let accepted = selectedBy(client);
   /** @type {unknown} */
   let last;
+  let current = accepted;
+  // Version 5 begins each connection in `options.db`, and would send there what is called until it is ready.
+  client.prependListener("connecting", () => (client.condition.select = current));
   client.on("select", (/** @type {number} */ number) => {
+    current = number;
     const queued = [client.offlineQueue.peekBack(), client.commandQueue.peekBack()];
     const command = queued.find((item) => item?.command.name.toLowerCase() === "select")?.command;
     last = command;
     selected(number);
     command?.promise.then(() => (accepted = number), (/** @type {Error} */ error) => {
       if (error.name !== "ReplyError" || last !== command) return;
+      current = accepted;
       client.condition.select = accepted;
       selected(accepted);
     });
@@ -56,6 +61,11 @@ export class Database {
       });
     }
     byClient.set(client, databases.add(this));
+  }
+
+  /** It changes with each SELECT, a tick before `number`. */
+  get selected() {
+    return this.#last;
   }
 
   close() {

@@ -9,12 +9,12 @@ import { adapterOrderOf } from "./adapter_order.js";
 import { UndecodableError } from "./content.js";
 import { accept } from "./drain.js";
 import { gather } from "./gather.js";
-import { Delays, KEYV_5, KEYV_6 } from "./keyv_lag.js";
+import { Delays, KEYV_5, KEYV_6, traced } from "./keyv_lag.js";
 import { declareNamespace } from "./keyv_prefixes.js";
 
 /** @import { NearCache } from "../index.js" */
 /** @import { KeyvSlotcast as Interface, KeyvSlotcastOptions } from "../keyv.js" */
-/** @import { Method } from "./keyv_lag.js" */
+/** @import { Delay, Method } from "./keyv_lag.js" */
 /** @import { Scope } from "./scope.js" */
 
 /**
@@ -27,6 +27,8 @@ import { declareNamespace } from "./keyv_prefixes.js";
 const MAX_TTL_MS = 365 * 86_400_000;
 /** Items of one list that are under way together. More would use up their timeout in the client's queue. */
 const CHUNK = 1_000;
+/** @type {Delay} */
+const AT_ONCE = { microtasks: 0 };
 
 const ignore = () => undefined;
 
@@ -92,7 +94,7 @@ export class KeyvSlotcast extends EventEmitter {
 
   /** @param {string} key @returns {Promise<any>} */
   get(key) {
-    return this.#enter(this.#delayOfRead(), (call) => this.#readInOrder(call, key));
+    return this.#enterRead((call) => this.#readInOrder(call, key));
   }
 
   /** @param {string} key @param {unknown} value @param {number} [ttl] in ms; none or 0: no expiry */
@@ -131,7 +133,7 @@ export class KeyvSlotcast extends EventEmitter {
 
   /** @param {string[]} keys */
   async getMany(keys) {
-    return this.#enter(this.#delayOfRead(), this.#each(keys, (key) => this.get(key)));
+    return this.#enterRead(this.#each(keys, (key) => this.get(key)));
   }
 
   /** @param {{ key: string, value: unknown, ttl?: number }[]} entries */
@@ -147,7 +149,7 @@ export class KeyvSlotcast extends EventEmitter {
 
   /** @param {string[]} keys */
   async hasMany(keys) {
-    return this.#enter(this.#delayOfRead(), this.#each(keys, (key) => this.has(key)));
+    return this.#enterRead(this.#each(keys, (key) => this.has(key)));
   }
 
   async disconnect() {
@@ -188,15 +190,17 @@ export class KeyvSlotcast extends EventEmitter {
     return { name, key, prefix: `${key}:`, scope: /** @type {Scope} */ (this.#cache.scope(key)) };
   }
 
-  #delayOfRead() {
-    return this.#outer ? 0 : this.#delays.ofRead();
+  /** Begins a call in the application's order (keyv_lag.js). @template T @param {Delay} delay @param {(call: Call) => Promise<T>} act */
+  async #enter(delay, act) {
+    const call = this.#outer ?? { namespace: this.#current };
+    for (let passed = 0; passed < delay.microtasks; passed++) await undefined;
+    return await act(call);
   }
 
-  /** Begins a call in the application's order (keyv_lag.js). @template T @param {number} microtasks @param {(call: Call) => Promise<T>} act */
-  async #enter(microtasks, act) {
-    const call = this.#outer ?? { namespace: this.#current };
-    for (let left = microtasks; left > 0; left--) await undefined;
-    return await act(call);
+  /** The same for a read. @template T @param {(call: Call) => Promise<T>} act */
+  #enterRead(act) {
+    const delay = this.#outer ? AT_ONCE : this.#delays.ofRead();
+    return traced(delay, this.#enter(delay, act));
   }
 
   /**
@@ -204,12 +208,13 @@ export class KeyvSlotcast extends EventEmitter {
    * @template T @param {Method} method @param {unknown} value One that it writes. @param {(call: Call) => Promise<T>} act
    */
   #write(method, value, act) {
-    if (this.#outer) return this.#enter(0, act);
-    const writing = this.#enter(this.#delays.of(method, value), act);
+    if (this.#outer) return this.#enter(AT_ONCE, act);
+    const delay = this.#delays.of(method, value);
+    const writing = this.#enter(delay, act);
     const forget = () => this.#writes.delete(writing);
     this.#writes.add(writing);
     writing.then(forget, forget);
-    return accept(this.#cache, writing);
+    return traced(delay, accept(this.#cache, writing));
   }
 
   /** Makes the public methods that `act` calls a part of this call. @template T @param {Call} call @param {() => T} act */

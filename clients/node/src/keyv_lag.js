@@ -13,6 +13,10 @@ import { Callers } from "./keyv_callers.js";
  * `directWrites`: how many are waiting.
  * @typedef {{ longest: number, directWrites: number }} Shared
  */
+/** `microtasks` may be lowered until `looking` resolves. @typedef {{ microtasks: number, looking?: Promise<void> }} Delay */
+
+/** An async function that returns a promise is linked to it after so many microtasks. */
+const LINKING = 2;
 
 /** @type {Lags} */
 const NO_KEYV = { read: 0, set: 0, setMany: 0, delete: 0, deleteMany: 0, clear: 0, iterator: 0, disconnect: 0, serializing: 0 };
@@ -49,35 +53,64 @@ export class Delays {
     this.#callers.learnClass();
   }
 
-  /** A hit cannot afford to look at the stack, so a read counts as Keyv's unless it could overtake a direct write. */
+  /** A hit cannot afford to look at the stack, so a read counts as Keyv's unless it could overtake a direct write. @returns {Delay} */
   ofRead() {
     const { longest, directWrites } = this.#shared;
-    const lag = this.lags.read;
-    return lag > 0 && directWrites > 0 && this.#keyvMethod() === undefined ? longest : longest - lag;
+    const microtasks = longest - this.lags.read;
+    const isKeyvs = this.lags.read === 0 || directWrites === 0 || this.#keyvMethod() !== undefined;
+    return isKeyvs ? { microtasks } : this.#ofUnknown(() => microtasks);
   }
 
-  /** For all other calls. @param {Method} method The store's. @param {unknown} [value] One that it writes. */
+  /** For all other calls. @param {Method} method The store's. @param {unknown} [value] One that it writes. @returns {Delay} */
   of(method, value) {
     const { lags } = this;
+    const behind = (/** @type {string} */ caller) => {
+      // A subclass's `set` may call `delete` too, which has then lagged as much.
+      const lag = Object.hasOwn(lags, caller) ? lags[/** @type {Method} */ (caller)] : lags[method];
+      return this.#shared.longest - lag + (typeof value === "object" ? lags.serializing : 0);
+    };
     const caller = this.#keyvMethod();
-    if (caller === undefined) return this.#ofDirect();
-    // A subclass's `set` may call `delete` too, which has then lagged as much.
-    const lag = Object.hasOwn(lags, caller) ? lags[/** @type {Method} */ (caller)] : lags[method];
-    return this.#shared.longest - lag + (typeof value === "object" ? lags.serializing : 0);
+    if (caller !== undefined) return { microtasks: behind(caller) };
+    this.#noteDirectWrite();
+    return this.#ofUnknown(behind);
   }
 
   #keyvMethod() {
     return this.lags === NO_KEYV ? undefined : this.#callers.keyvMethod(this.lags === KEYV_6);
   }
 
-  #ofDirect() {
+  /**
+   * A call without a frame of Keyv is direct, unless a subclass has awaited before it. Then the stack shows only who awaits its result,
+   * and Keyv 6 does so through promises that take some microtasks to be linked.
+   * @param {(caller: string) => number} behind The delay if it comes from this method of Keyv.
+   */
+  #ofUnknown(behind) {
+    /** @type {Delay} */
+    const delay = { microtasks: this.#shared.longest };
+    if (this.lags === KEYV_6) delay.looking = this.#lookAgain(delay, behind);
+    return delay;
+  }
+
+  /** @param {Delay} delay @param {(caller: string) => number} behind */
+  async #lookAgain(delay, behind) {
+    for (let left = LINKING; left > 0; left--) await undefined;
+    const caller = this.#keyvMethod();
+    if (caller !== undefined) delay.microtasks = behind(caller);
+  }
+
+  #noteDirectWrite() {
     const shared = this.#shared;
-    if (shared.longest === 0) return 0;
+    if (shared.longest === 0) return;
     shared.directWrites++;
     pass(shared.longest).then(() => shared.directWrites--);
-    return shared.longest;
   }
 }
+
+/**
+ * What a call must return in place of its `result`, so that the second look at the stack finds who awaits it.
+ * @template T @param {Delay} delay @param {Promise<T>} result
+ */
+export const traced = ({ looking }, result) => (looking ? looking.then(() => result) : result);
 
 /** @param {number} microtasks */
 async function pass(microtasks) {

@@ -78,7 +78,7 @@ export class Reads {
    */
   lookUp(key, given, load, policy) {
     if (this.#order.isQueued(key)) return this.#lookUpInOrder(key, given, load, policy);
-    // A scope's token may be stale for a year, so no pause is too long for it.
+    // A scope's token may be stale for a year, and a cache with scopes would never pause.
     if (policy?.staleForMs && policy !== OF_TOKENS) this.#staleForMs = Math.max(this.#staleForMs, policy.staleForMs);
     const now = performance.now();
     const unwritten = this.#recovery.waiting(key, now - (policy?.staleForMs ?? this.#options.staleForMs));
@@ -115,7 +115,12 @@ export class Reads {
     const findLast = this.#lastOf(key, now, policy, isUnwritten);
     const last = findLast();
     const breaker = this.#remote.breakerOf(key);
-    if (last && (isUnwritten || (load && now < last.retryAt) || !breaker.admits(now))) return this.#answerStale(key, last);
+    const fallBack = (/** @type {Last} */ last) => {
+      // Such a token may have been cleared long before the cluster became slow, so names get an invented one.
+      const isVoid = load && policy === OF_TOKENS && !isUnwritten && this.#isUnheardSincePause(key);
+      return isVoid ? this.#miss(key, given, load, policy, true) : this.#answerStale(key, last);
+    };
+    if (last && (isUnwritten || (load && now < last.retryAt) || !breaker.admits(now))) return fallBack(last);
 
     let isAway = isUnwritten || (!last && load !== undefined && !breaker.admits(now));
     try {
@@ -126,10 +131,16 @@ export class Reads {
       // What is loaded takes the place of a value that cannot be decoded.
       isAway = !(error instanceof UndecodableError);
       if (last || load) reportRefusal(this.#report, error, "a value was not read from the cluster");
-      if (last && isAway) return findLast() === last ? this.#answerStale(key, last) : this.lookUp(key, given, load, policy);
+      if (last && isAway) return findLast() === last ? fallBack(last) : this.lookUp(key, given, load, policy);
       if (!load) throw error;
     }
     return this.#load({ key, given, load, content, policy, isAway }, findLast);
+  }
+
+  /** Whether a pause has kept a key's changes from this process for longer than `maxStalenessMs`. @param {string} key */
+  #isUnheardSincePause(key) {
+    const log = this.#follower.logAt(key);
+    return log !== undefined && log.isPaused && performance.now() >= log.verifiedAt + this.#options.maxStalenessMs;
   }
 
   /** Asks the loader, and falls back on the last value. @param {Job} job @param {() => Last | undefined} findLast */

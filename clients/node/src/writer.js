@@ -47,7 +47,7 @@ const REMOVAL = { text: null, ttlMs: Infinity };
 /**
  * `written` sees to it that nothing older than a write is read in this process.
  * @typedef {{ remote: import("./remote.js").Remote, follower: import("./follower.js").Follower, recovery: Recovery, newest?: Newest,
- *   options: { maxIntents: number, softTimeoutMs: number, hardTimeoutMs: number },
+ *   options: { maxIntents: number, softTimeoutMs: number, hardTimeoutMs: number }, database: import("./database.js").Database,
  *   l1: import("./l1.js").L1, order: import("./order.js").Order, values: import("./written_values.js").WrittenValues,
  *   closing: AbortSignal, closed: AbortSignal, accept(work: Promise<unknown>): void, written(key: string): void,
  *   report: import("./errors.js").Report }} Parts
@@ -161,6 +161,11 @@ export class Writer {
     return writing;
   }
 
+  /** A SELECT has entered the connection. The writes under way send nothing more, and later reads do not get their values. */
+  leaveDatabase() {
+    for (const key of this.pending.keys()) this.#successors.follow(key);
+  }
+
   /** The key's version after all writes that were called so far, and before all later ones. @param {string} key */
   #versionInOrder(key) {
     const { remote, order } = this.#parts;
@@ -204,7 +209,8 @@ export class Writer {
     const { order } = this.#parts;
     const earlier = this.pending.get(key);
     const timing = this.#timing(key, write, earlier);
-    const replaced = () => writing.then((sent) => sent === "now", () => false);
+    // Another cache of the client may ask at once, before `writing` is there.
+    const replaced = () => Promise.resolve().then(() => writing).then((sent) => sent === "now", () => false);
     let hasText = write.kind === "replace";
     if (hasText) {
       this.#untimedSince = timing ? Infinity : Math.min(this.#untimedSince, performance.now());
@@ -290,7 +296,8 @@ export class Writer {
    * @param {string} key @param {Write} write @param {Place} place @param {(intent: Intent) => Promise<void>} send @returns {Promise<Sent>}
    */
   async #attempt(key, { later: { text, ttlMs, stamp }, isWritten = () => true }, place, send) {
-    const { remote, follower, recovery, options, closing } = this.#parts;
+    const { remote, follower, database, recovery, options, closing } = this.#parts;
+    const { selected } = database;
     const [now, slot] = [performance.now(), slotOf(key)];
     const log = follower.logAt(key, slot);
     // Without a log a deferred value could only be given up, and each write takes two round trips.
@@ -308,6 +315,11 @@ export class Writer {
       if (error instanceof UnsentError && place.isFollowed() && (await within("the cluster", place.isReplaced(), leftMs).catch(() => false))) {
         recovery.end(key, intent);
         return "now";
+      }
+      // Deferred, it would be made in the other database.
+      if (database.selected !== selected) {
+        recovery.end(key, intent, "dropped");
+        throw error;
       }
       const hasEnded = closing.aborted || remote.client.status === "end"; // there is no later
       const isFinal = isRefused(error) || hasEnded;

@@ -54,6 +54,43 @@ test("it moves with a client that selects another, and stays there after a recon
   for (const value of [4, 5]) await follows(cache, three, value);
 });
 
+test("a read during a reconnect is of the selected database, also if the client forgets that as ioredis 5 does", async (t) => {
+  const { cache, client, cut, mend } = await behindLine(t, port, {}, { maxRetriesPerRequest: null });
+  await clientAt(t, port, { db: 10 }).set("reconnect", 10);
+  await client.select(10);
+  client.on("reconnecting", () => (client.condition = { ...client.condition, select: 0 }));
+  await cut();
+  mend();
+  const read = await new Promise((resolve) => client.once("connecting", () => resolve(cache.get("reconnect"))));
+  assert.equal(read, 10);
+});
+
+test("a read behind a select does not get the value of a write before it", async (t) => {
+  const client = clientAt(t, port, { db: 6 });
+  const cache = cacheOver(t, client);
+  await clientAt(t, port, { db: 7 }).set("crossing", 7);
+  await become(cache, "crossing", undefined);
+  // Only a write with a deadline leaves with its call, so that the SELECT waits for nothing.
+  const scripts = t.mock.method(client, "sendCommand");
+  await eventually(() => cache.set("crossing", 0).then(() => scripts.mock.calls.filter((call) => call.arguments[0].name === "eval").length > 1), "a write has a deadline");
+  const [written, , read] = await Promise.all([cache.set("crossing", 6), client.select(7), cache.get("crossing")]);
+  assert.deepEqual([written, read, await clientAt(t, port, { db: 6 }).get("crossing")], ["now", 7, "6"]);
+});
+
+test("a write that is under way in an outage does not land in the database that is selected next", async (t) => {
+  const { cache, client, cut, mend } = await behindLine(t, port, {}, { db: 8, maxRetriesPerRequest: null });
+  const nine = clientAt(t, port, { db: 9 });
+  await nine.set("running", 9);
+  await become(cache, "running", undefined);
+  await cut();
+  const writing = cache.set("running", 8).catch(() => "failed");
+  client.once("select", mend);
+  await client.select(9);
+  await writing;
+  await eventually(() => cache.stats().waiting === 0, "nothing is left");
+  assert.equal(await nine.get("running"), "9");
+});
+
 test("a deferred write does not land in the database that is selected next", async (t) => {
   const { cache, client, cut, mend } = await behindLine(t, port, { hardTimeoutMs: 600 }, { db: 4, maxRetriesPerRequest: null });
   const errors = heard(cache, "error");

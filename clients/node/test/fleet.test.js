@@ -134,6 +134,30 @@ test("a deferred write is made although keys that it does not hear of change all
   assert.equal(await writer.get("deferred"), "1");
 });
 
+async function servesNoPausedHit(t) {
+  const { cache, line, sent } = await tapped(t, { prefixes: ["cut:"], softTimeoutMs: 50, hardTimeoutMs: 300 });
+  await become(cache, "cut:a", undefined);
+  await untilSilent(sent);
+  line.freeze();
+  await assert.rejects(cache.get("cut:a"), /has not answered/);
+}
+
+async function avoidsClearedToken(t) {
+  const { cache, line, sent } = await tapped(t, { prefixes: ["slow"], maxStalenessMs: 1_000, softTimeoutMs: 50, hardTimeoutMs: 300 });
+  const scope = cache.scope("slow");
+  const other = cacheOver(t, plain(t)).scope("slow");
+  const cleared = await other.key("slow:a");
+  await eventually(() => scope.readToken(false).then(({ source }) => source === "near", () => false), "the token is kept");
+  await untilSilent(sent);
+  await other.clear();
+  line.freeze();
+  const names = [await scope.key("slow:a"), await scope.key("slow:a")];
+  assert.notEqual(names[0], cleared);
+  assert.equal(names[1], names[0]);
+  line.lead(node.port);
+  await eventually(async () => (await scope.key("slow:a")) === (await other.key("slow:a")), "it has the present token");
+}
+
 describe("a cache that is not used", { concurrency: true }, () => {
   test("sends nothing, and catches up with its next read", async (t) => {
     const writer = plain(t);
@@ -152,13 +176,9 @@ describe("a cache that is not used", { concurrency: true }, () => {
     assert.equal(cache.stats().flushes, 0);
   });
 
-  test("serves no hit if it cannot catch up", async (t) => {
-    const { cache, line, sent } = await tapped(t, { prefixes: ["cut:"], softTimeoutMs: 50, hardTimeoutMs: 300 });
-    await become(cache, "cut:a", undefined);
-    await untilSilent(sent);
-    line.freeze();
-    await assert.rejects(cache.get("cut:a"), /has not answered/);
-  });
+  test("serves no hit if it cannot catch up", servesNoPausedHit);
+
+  test("names no key by a token from before the pause while the cluster is slow", avoidsClearedToken);
 
   test("goes on following for whoever depends on it", async (t) => {
     const held = heldLoader(1);

@@ -181,3 +181,11 @@ test("a deferred write does not undo a later SET of the client", async (t) => {
   await eventually(() => cache.stats().waiting === 0, "nothing is left");
   assert.deepEqual(await client.mget("undone:1", "undone:2"), ["2", "2"]);
 });
+
+test("a read that waits for a write and then asks the cluster is not passed by the next write", async (t) => {
+  const client = clientAt(t, node.port);
+  // Their first writes have no deadline, and the other's write makes the read doubt the value of its own.
+  const [cache, other] = [cacheOver(t, client), cacheOver(t, client)];
+  const [, , read] = await Promise.all([cache.set("passed", 1), other.set("passed", 2), cache.get("passed"), cache.set("passed", 3)]);
+  assert.deepEqual([read, await client.get("passed")], [2, "3"]);
+});

@@ -42,6 +42,25 @@ it("long sequences keep their order under Keyv 6 without a serializer, also on t
   await assertInOrder(calls, [...sequencesOf(direct, 15, 8), ...sequencesOf(through, 15, 8), ...ordered(sequencesOf(calls, 60, 5))]);
 });
 
+it("calls keep their order if a subclass of the store awaits before it calls the inherited method", async () => {
+  class Awaiting extends KeyvSlotcast {}
+  for (const method of ["get", "set", "delete"]) {
+    Awaiting.prototype[method] = async function (...given) {
+      await undefined;
+      return KeyvSlotcast.prototype[method].apply(this, given);
+    };
+  }
+  const store = newStore(Awaiting);
+  const keyv = new Keyv({ store });
+  for (const all of [callsOf("keyv", keyv), callsOf("store", store, "a", asText)]) {
+    // Whether the key existed is asked through the subclass's `get`, which comes too late.
+    const withoutResult = (call) => () => call().then(() => undefined);
+    const named = Object.entries(all).filter(([name]) => /\.(get|has|set|delete)$/.test(name));
+    const calls = Object.fromEntries(named.map(([name, call]) => [name, name.endsWith("delete") ? withoutResult(call) : call]));
+    await assertInOrder(calls, [...pairsOf(calls), ...sequencesOf(calls, 30, 4)]);
+  }
+});
+
 it("the calls that a hook of Keyv 6 makes on the store keep their order", async () => {
   const store = newStore();
   const keyv = new Keyv({ store });
