@@ -8,7 +8,7 @@ from unittest import mock
 
 from backends import PATIENT, BackendCase
 from balancer import Balancer
-from slotcast_near_cache import ConfigurationError, UnavailableError, UncertainError
+from slotcast_near_cache import ConfigurationError, RefusedError, UnavailableError, UncertainError
 from slotcast_near_cache._prefixes import heard_prefixes
 from slotcast_near_cache.django import SlotcastCache
 
@@ -114,8 +114,9 @@ class Outages(BackendCase):
     def test_the_settings_of_django_redis_apply_and_log_no_key(self):
         names = {"DJANGO_REDIS_IGNORE_EXCEPTIONS": True, "DJANGO_REDIS_LOG_IGNORED_EXCEPTIONS": True, "DJANGO_REDIS_LOGGER": "site"}
         self.entered(mock.patch("slotcast_near_cache.django.settings", type("Settings", (), {"configured": True, **names})))
-        cache = self.backend()
+        cache = self.backend(IGNORE_EXCEPTIONS=True)
         self.other.rpush(cache.make_key("a"), 1)
+        self.assertRaises(RefusedError, self.backend().get, "a")
         with self.assertLogs("site", "ERROR") as logs:
             self.assertIsNone(cache.get("a"))
         self.assertEqual(logs.output, ["ERROR:site:Exception ignored: RefusedError from ResponseError"])

@@ -92,7 +92,8 @@ class SlotcastCache(BaseCache):
     def __init__(self, location: str | Sequence[str], params: dict[str, Any]) -> None:
         super().__init__(params)
         options = dict(params.get("OPTIONS", {}))
-        self._ignores_errors = bool(options.pop("IGNORE_EXCEPTIONS", setting("DJANGO_REDIS_IGNORE_EXCEPTIONS", False)))
+        # Not DJANGO_REDIS_IGNORE_EXCEPTIONS: a site may have set that for another alias, and count on this one's errors.
+        self._ignores_errors = bool(options.pop("IGNORE_EXCEPTIONS", False))
         serializer = options.pop("serializer", None) or RedisSerializer
         if isinstance(serializer, str):
             serializer = import_string(serializer)
