@@ -23,6 +23,8 @@ use crate::slots::Slots;
 
 /// A mirror that nobody has asked for ends after this. Subscribers ask with each heartbeat, a minute apart at most.
 const IDLE: Duration = Duration::from_secs(70);
+/// Between two checks of which mirrors the subscribers need, however many they are.
+const CHECK: Duration = Duration::from_millis(50);
 /// A new mirror begins so many bytes back, so that caches can resume there. Its first reader waits for them.
 const HISTORY_BYTES: usize = 16 << 20;
 /// A delta ends with the first whole entry beyond so many bytes.
@@ -165,6 +167,8 @@ pub struct Mirrors {
     ready: ArcSwap<MirrorMap>,
     /// When each was last asked for.
     wanted: Mutex<BTreeMap<GroupId, Instant>>,
+    /// When the subscribers' needs were last checked.
+    checked: Mutex<Option<Instant>>,
     /// Tells the task that fills them that one more is wanted.
     pub demand: Notify,
     /// Tells all who wait that one has grown.
@@ -192,6 +196,16 @@ impl Mirrors {
         if self.wanted.lock().insert(shard, now).is_none() {
             self.demand.notify_one();
         }
+    }
+
+    /// Whether it is this subscriber's turn to check, for all, which mirrors are needed.
+    pub fn begin_check(&self, now: Instant) -> bool {
+        let mut checked = self.checked.lock();
+        let is_due = checked.is_none_or(|checked| now >= checked + CHECK);
+        if is_due {
+            *checked = Some(now);
+        }
+        is_due
     }
 
     /// The shards whose mirrors are wanted.

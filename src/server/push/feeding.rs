@@ -99,7 +99,7 @@ impl Feeding {
         if let Some(ages) = ages {
             self.heartbeat = now + following.heartbeat;
             following.feed.heartbeat(&rings, &ages, out);
-            if following.is_standalone {
+            if following.is_standalone && context.rings.mirrors.begin_check(now) {
                 want_all_mirrors(server);
             }
         }
