@@ -122,8 +122,8 @@ class Outages(BackendCase):
         self.assertEqual(logs.output, ["ERROR:site:Exception ignored: RefusedError from ResponseError"])
         login = {"location": url(shared_node().port), "username": "nobody", "password": "wrong"}
         with self.assertLogs("slotcast_near_cache", "WARNING"):
-            self.assertIsNone(self.backend(**login).get("a"))
-        self.assertRaises(ConfigurationError, self.backend(IGNORE_EXCEPTIONS=False, **login).get, "a")
+            self.assertIsNone(self.backend(IGNORE_EXCEPTIONS=True, **login).get("a"))
+        self.assertRaises(ConfigurationError, self.backend(**login).get, "a")
 
 
 class Composed(BackendCase):
