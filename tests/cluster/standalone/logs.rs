@@ -166,8 +166,11 @@ fn a_replica_without_its_quorum_confirms_nothing_new() {
     let mut cluster = start("log-cut-off", &["--durability", "memory"]);
     let mut client = Plain::at(&cluster, 0);
     let read = format!("XREAD CONFIRM BLOCK 200 STREAMS {LOG} $");
-    let mut ages =
-        || Vec::from_iter(entries(&mut client, &read).iter().map(|proof| proof[3].parse::<i128>().unwrap()));
+    let mut ages = || {
+        // A log that begins during the wait also gives a flush.
+        let proofs = entries(&mut client, &read).into_iter().filter(|entry| entry[0] == "confirmed");
+        Vec::from_iter(proofs.map(|proof| proof[3].parse::<i128>().unwrap()))
+    };
     poll::value(LIMIT, &mut ages, |ages| matches!(ages[..], [..0]));
     cluster.kill(1);
     cluster.kill(2);
