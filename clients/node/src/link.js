@@ -13,6 +13,8 @@ const RECONNECT_MS = 100;
 /** A connection that owes a reply and says nothing for 2.5 s is made anew. A node may take 2 s to answer while a shard has no leader. */
 const LOOK_MS = 500;
 const SILENT_LOOKS = 5;
+/** The timer waits so much longer, for the next request to take the look: each wake-up of the process costs more than the look itself. */
+const LOOK_SLACK_MS = 50;
 /** How long a read of a log is tried. */
 const TIMEOUT_MS = 5_000;
 
@@ -23,6 +25,7 @@ export class Link {
   #report;
   /** @type {NodeJS.Timeout | undefined} */
   #timer;
+  #lookedAt = -Infinity;
   #isClosed = false;
   #transport;
   /** Sockets on which the cache has said who it is. @type {WeakSet<object>} */
@@ -157,11 +160,17 @@ export class Link {
 
   /** Looks for silent connections, until none owes a reply. */
   #watch() {
-    if (!this.#isClosed) this.#timer ??= setInterval(() => this.#endSilent(), LOOK_MS).unref();
+    if (this.#isClosed) return;
+    if (performance.now() - this.#lookedAt >= LOOK_MS) {
+      this.#timer?.refresh();
+      this.#endSilent();
+    }
+    this.#timer ??= setInterval(() => this.#endSilent(), LOOK_MS + LOOK_SLACK_MS).unref();
   }
 
   /** Counts looks, not time: a process that stood still has not read its sockets. */
   #endSilent() {
+    this.#lookedAt = performance.now();
     /** @type {Redis[]} */
     const nodes = "nodes" in this.connection ? this.connection.nodes() : [this.connection];
     for (const { stream, commandQueue } of nodes) {
