@@ -60,14 +60,14 @@ def more_misses(before: Sequence[Sample], after: Sequence[Sample]) -> int:
 
 def kill(setup: Setup, name: str, stack: ExitStack, scripts: Sequence[Script]) -> Row:
     deployment = Deployment(stack, setup)
-    counts = {library: FEW for library in setup.options.libraries} | {"django": setup.options.workers}
-    groups = {library: Workers(deployment, library) for library in counts}
-    real = {library: workers.start(stack, counts[library]) for library, workers in groups.items()}
+    counts = {kind: FEW for kind in setup.options.libraries} | {"django": setup.options.workers}
+    groups = {kind: Workers(deployment, kind) for kind in counts}
+    real = {kind: workers.start(stack, counts[kind]) for kind, workers in groups.items()}
     victim = statistics.mode(followed_nodes(deployment))
     replayer = start_replayer(stack, deployment, scripts)
 
     def reports() -> dict[str, list[Sample]]:
-        return {library: [program.report() for program in programs] for library, programs in real.items()}
+        return {kind: [program.report() for program in programs] for kind, programs in real.items()}
 
     with deployment.writing(deployment.standalone((victim + 1) % NODES + 1)):
         time.sleep(STEADY_S)
@@ -86,10 +86,10 @@ def kill(setup: Setup, name: str, stack: ExitStack, scripts: Sequence[Script]) -
         logs = [server.output() for server in deployment.servers]
 
     figures: dict[str, dict[str, float]] = {}
-    for library in real:
-        figures[library] = {"count": counts[library], "flushed": flushed(before[library], after[library])}
-        figures[library]["misses"] = more_misses(before[library], after[library])
-        figures[library]["late_misses"] = more_misses(at_goal[library], after[library])
+    for kind in real:
+        figures[kind] = {"count": counts[kind], "flushed": flushed(before[kind], after[kind])}
+        figures[kind]["misses"] = more_misses(before[kind], after[kind])
+        figures[kind]["late_misses"] = more_misses(at_goal[kind], after[kind])
     figures["django"] |= recovery(after["django"])
     figures["replayed"] = {"count": len(replayed), "flushed": flushed(replayed_before, replayed), **recovery(replayed)}
     votes = elections(logs_before, logs, victim)

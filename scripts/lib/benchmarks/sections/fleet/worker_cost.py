@@ -23,7 +23,7 @@ PAUSED_AFTER_S = 7
 
 @dataclass(frozen=True)
 class Case:
-    library: str
+    kind: str
     prefix: str = PREFIX
     rate: int = READS_PER_SECOND
     count: int = FEW
@@ -32,10 +32,10 @@ class Case:
 
 def cases(setup: Setup) -> dict[str, Case]:
     table = {}
-    for library in setup.options.libraries:
-        table[f"{library} other-prefix"] = Case(library, count=setup.options.workers if library == "django" else FEW, has_goal=True)
-        table[f"{library} own-prefix"] = Case(library, prefix=WRITTEN_PREFIX)
-        table[f"{library} unread"] = Case(library, rate=0)
+    for kind in setup.options.libraries:
+        table[f"{kind} other-prefix"] = Case(kind, count=setup.options.workers if kind == "django" else FEW, has_goal=True)
+        table[f"{kind} own-prefix"] = Case(kind, prefix=WRITTEN_PREFIX)
+        table[f"{kind} unread"] = Case(kind, rate=0)
     return table
 
 
@@ -65,7 +65,7 @@ def observe(programs: Sequence[Program], seconds: float) -> list[Sample]:
     return samples
 
 
-def summary(library: str, workers: Sequence[Sample], controls: Sequence[Sample]) -> Sample:
+def summary(kind: str, workers: Sequence[Sample], controls: Sequence[Sample]) -> Sample:
     """The mean worker of a round. `fresh_ms` is the greater of the estimates that the library allows."""
     mean = {figure: statistics.mean(worker[figure] for worker in workers) for figure in workers[0]}
     other_threads = mean.pop("other_threads_ms")
@@ -73,28 +73,28 @@ def summary(library: str, workers: Sequence[Sample], controls: Sequence[Sample])
     if controls:
         estimates["over_control_ms"] = mean["process_ms"] - statistics.mean(control["process_ms"] for control in controls)
     # In the other libraries the thread that reads also follows.
-    if library == "django":
+    if kind == "django":
         estimates["other_threads_ms"] = other_threads
     return {"fresh_ms": max(estimates.values(), default=mean["process_ms"]), **estimates, **mean}
 
 
 def rounds_of(setup: Setup, case: Case, deployment: Deployment, tree: Path) -> list[Sample]:
-    workers = Workers(deployment, case.library, case.prefix, case.rate, tree)
+    workers = Workers(deployment, case.kind, case.prefix, case.rate, tree)
     with ExitStack() as stack:
         # An earlier library may hear every write, and many such workers would saturate the machine.
         programs = workers.start(stack, case.count if tree == ROOT else FEW)
-        controls = [] if case.library == "rust" else workers.start(stack, FEW, is_control=True)
+        controls = [] if case.kind == "rust" else workers.start(stack, FEW, is_control=True)
         with deployment.writing():
             time.sleep(setup.seconds if case.rate else max(setup.seconds, PAUSED_AFTER_S))
             runs = [observe([*programs, *controls], setup.seconds) for _ in range(setup.rounds)]
             if case.rate:
                 workers.check_freshness(programs)
-    return [{"workers": len(programs), **summary(case.library, run[: len(programs)], run[len(programs) :])} for run in runs]
+    return [{"workers": len(programs), **summary(case.kind, run[: len(programs)], run[len(programs) :])} for run in runs]
 
 
 def measure(setup: Setup, name: str, case: Case, deployment: Deployment) -> Row:
     trees = {"each second": ROOT}
-    if setup.options.earlier_tree and case.library != "rust":
+    if setup.options.earlier_tree and case.kind != "rust":
         trees["earlier"] = setup.options.earlier_tree.resolve()
     sides = {side: rounds_of(setup, case, deployment, tree) for side, tree in trees.items()}
     row = Row(name, {side: medians(rounds, rounds[0]) for side, rounds in sides.items()}, {}, notes=deployment.take_notes())

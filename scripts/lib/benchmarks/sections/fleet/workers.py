@@ -63,13 +63,13 @@ class Program:
 class Workers:
     """Processes of one library that read the same keys, which this writes first. They use the ports that the manual gives them."""
 
-    def __init__(self, deployment: Deployment, library: str, prefix: str = PREFIX, rate: int = READS_PER_SECOND, tree: Path = ROOT) -> None:
+    def __init__(self, deployment: Deployment, kind: str, prefix: str = PREFIX, rate: int = READS_PER_SECOND, tree: Path = ROOT) -> None:
         self.deployment = deployment
-        self.library = library
+        self.kind = kind
         self.prefix = prefix
         self.rate = rate
         self.tree = tree
-        if library == "django":
+        if kind == "django":
             self.keys = deployment.keys_in_every_shard(f"{prefix}1:", KEYS)
         else:
             self.keys = [f"{prefix}k{number}" for number in range(KEYS)]
@@ -78,21 +78,21 @@ class Workers:
     def command(self, ports: Sequence[int]) -> list[object]:
         addresses = ",".join(f"127.0.0.1:{port}" for port in ports)
         common = [addresses, self.prefix, self.rate]
-        if self.library == "django":
+        if self.kind == "django":
             # Released packages refuse every database but 0.
             sessions = SESSIONS_DATABASE if self.tree == ROOT else 0
             return [*python_with(self.tree), HERE / "django_worker.py", *common, len(self.keys), sessions]
-        if self.library == "node":
+        if self.kind == "node":
             return ["node", HERE / "node_worker.mjs", *common, len(self.keys), node_package(self.tree)]
         return [self.deployment.setup.options.fleet_worker or build("slotcast-near-cache", "fleet_worker"), *common]
 
     def start(self, stack: ExitStack, count: int, ports: Sequence[int] = (), is_control: bool = False) -> list[Program]:
         """A control does the same with a cache that is only in its own memory. Rust has none."""
-        usual_ports = self.deployment.standalone_ports if self.library == "django" else self.deployment.ports
+        usual_ports = self.deployment.standalone_ports if self.kind == "django" else self.deployment.ports
         words = [*self.command(ports or usual_ports), *(["--control"] if is_control else [])]
         started: list[Program] = []
         while len(started) < count:
-            batch = [Program(stack, f"a {self.library} worker", words) for _ in range(min(STARTING_AT_ONCE, count - len(started)))]
+            batch = [Program(stack, f"a {self.kind} worker", words) for _ in range(min(STARTING_AT_ONCE, count - len(started)))]
             for program in batch:
                 program.wait_ready()
             started += batch
