@@ -97,6 +97,8 @@ fn an_idle_cache_is_silent_and_catches_up_before_it_serves_again() {
         assert!(!depending.iter().chain([&listening]).any(is_suspended));
 
         cluster.ask(&["SET", KEYS[0], "new"]);
+        // A cache catches up with the replica that it follows, which may lag.
+        cluster.has_equal_copies();
         let before = idle[0].stats();
         assert_waits_for_a_hit(async { idle[0].read(KEYS[1]).await.unwrap().1 }).await;
         assert_eq!((idle[0].stats().misses, idle[0].stats().flushed), (before.misses, before.flushed));
