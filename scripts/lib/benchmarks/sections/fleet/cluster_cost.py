@@ -11,17 +11,18 @@ from benchmarks.report import Row, Sample, Spread, medians, say
 from benchmarks.sections.fleet.deployment import Deployment
 from benchmarks.sections.fleet.recording import describe, record
 from benchmarks.sections.fleet.scripts import Script
-from benchmarks.sections.fleet.subscribers import start_replayer
-from benchmarks.sections.fleet.workers import Program, Workers, misses
+from benchmarks.sections.fleet.subscribers import followed_nodes, start_replayer
+from benchmarks.sections.fleet.workers import MAX_STALENESS_S, Program, Workers, misses
 from benchmarks.setup import Setup
 
 GOAL_CORES = 0.25
 # Ten times the subscribers may cost twelve times as much.
 GOAL_OVER_PROPORTION = 1.2
 SETTLE_S = 1.0
-MAX_STALENESS_S = 2.0
-# The half-width of a mean's interval, in standard errors.
-MARGIN = 2
+# Student's t: the half-width of a mean's 95 % interval in standard errors, for one round, two, and so on. The last serves for more.
+MARGINS = (math.inf, 12.71, 4.30, 3.18, 2.78, 2.57, 2.45, 2.36)
+# The share of its time that the mean replayed connection may be behind its script.
+MOST_LATE = 0.05
 
 
 class Fleet:
@@ -47,11 +48,22 @@ class Fleet:
         if count and not self.real:
             self.real = self.workers.start(self.real_stack, real)
         if count > real and not self.replayer:
-            self.replayer = start_replayer(self.replay_stack, self.deployment, self.scripts)
+            self.replayer = start_replayer(self.replay_stack, self.deployment, self.scripts, followed_nodes(self.deployment))
         time.sleep(SETTLE_S)
 
+    def late_s(self) -> float:
+        return self.replayer.report()["late_s"] if self.replayer else 0
+
+    def observe(self, seconds: float) -> Sample:
+        """Subscribers that do not keep up would cost less than they should, so that is noted."""
+        late_before = self.late_s()
+        sample = observe(self.deployment, seconds)
+        if self.late_s() - late_before > MOST_LATE * seconds:
+            self.deployment.notes.append("replayed subscribers sent less than their scripts")
+        self.check()
+        return sample
+
     def check(self) -> None:
-        """Subscribers that do not keep up would cost less than they should."""
         if any(misses(program.report()) for program in self.real):
             self.deployment.notes.append("some reads of the real workers were no hits")
         if self.replayer:
@@ -73,9 +85,10 @@ def observe(deployment: Deployment, seconds: float) -> Sample:
 
 
 def interval(values: Sequence[float]) -> Spread:
-    """The mean, less and plus its margin. One value has no bounds."""
+    """The mean, and its 95 % interval. One value has no bounds."""
     mean = statistics.mean(values)
-    margin = MARGIN * statistics.stdev(values) / math.sqrt(len(values)) if len(values) > 1 else math.inf
+    error = statistics.stdev(values) / math.sqrt(len(values)) if len(values) > 1 else math.inf
+    margin = MARGINS[: len(values)][-1] * error
     return Spread(mean, mean - margin, mean + margin)
 
 
@@ -99,12 +112,9 @@ def row_of(name: str, samples: Mapping[int, list[Sample]]) -> Row:
     row.ratios[f"{many} / {few}"] = quotient(means[many], means[few])
     if means[few].low <= 0:
         row.notes.append(f"the cost of {few} is within the noise, so {many} / {few} says little: take more --rounds")
-    if means[many].median <= 0:
-        row.notes.append(f"{many} subscribers seem to cost nothing, so no goal is judged: the machine is too busy, or --rounds too few")
-        return row
-    if means[many].median <= 100 * GOAL_CORES < means[many].high:
-        row.notes.append(f"the noise is too great to tell whether {many} meet their goal: take more --rounds")
-    row.goal = (f"% of a core for {many}, mean", "<=", 100 * GOAL_CORES)
+    # Noise must not pass for a small cost.
+    row.ratios[f"% of a core for {many}, at most"] = Spread.of([means[many].high])
+    row.goal = (f"% of a core for {many}, at most", "<=", 100 * GOAL_CORES)
     row.further_goals = ((f"{many} / {few}", "<=", round(GOAL_OVER_PROPORTION * many / few, 2)),)
     return row
 
@@ -126,13 +136,12 @@ def measure(setup: Setup, name: str, _case: None, deployment: Deployment) -> Row
             for count in counts:
                 fleet.resize(count)
                 with deployment.writing():
-                    with_writes[count].append(observe(deployment, setup.seconds))
+                    with_writes[count].append(fleet.observe(setup.seconds))
                 time.sleep(SETTLE_S)
-                without_writes[count].append(observe(deployment, setup.seconds / 2))
-                fleet.check()
+                without_writes[count].append(fleet.observe(setup.seconds / 2))
             # Going up and down in turn cancels a steady drift, and starts the workers only in every other round.
             counts.reverse()
-    row = row_of(name, with_writes)
-    row.notes += deployment.take_notes()
-    yield row
-    yield row_of(f"{name} without writes", without_writes)
+    notes = deployment.take_notes()
+    for row in (row_of(name, with_writes), row_of(f"{name} without writes", without_writes)):
+        row.notes += notes
+        yield row

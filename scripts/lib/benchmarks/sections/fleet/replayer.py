@@ -10,6 +10,7 @@ import json
 import math
 import pickle
 import random
+import statistics
 import sys
 import time
 from collections.abc import Iterable, Sequence
@@ -77,6 +78,8 @@ class Player:
         self.recovery: dict[str, float] = {}
         self.errors = 0
         self.losses = 0
+        # How far it has fallen behind its line. It does not make up for that, just as a worker would not.
+        self.late_s = 0.0
         self.asked = -math.inf
         self.answered = -math.inf
         self.unanswered: list[Request] = []
@@ -137,7 +140,9 @@ class Player:
     async def send(self, writer: asyncio.StreamWriter, bursts: Iterable[Burst]) -> None:
         due = time.monotonic()
         for burst in bursts:
-            due = max(due + burst.gap_s, time.monotonic())
+            late_s = max(0, time.monotonic() - due - burst.gap_s)
+            self.late_s += late_s
+            due += burst.gap_s + late_s
             await asyncio.sleep(due - time.monotonic())
             self.unanswered = [self.own(request) for request in burst.requests]
             self.is_answered.clear()
@@ -174,7 +179,10 @@ def report(players: Sequence[Player]) -> dict[str, Any]:
         for player in players
         if player.line.reconnections
     ]
-    return {"streams": streams, "errors": sum(player.errors for player in players), "losses": sum(player.losses for player in players)}
+    # A connection without a stream finds its node gone only when it is next needed.
+    losses = sum(player.losses for player in players if player.line.reconnections)
+    counts = {"errors": sum(player.errors for player in players), "losses": losses}
+    return {"streams": streams, "late_s": statistics.mean(player.late_s for player in players), **counts}
 
 
 async def play(players: Sequence[Player]) -> None:

@@ -21,15 +21,15 @@ def followed_nodes(deployment: Deployment) -> list[int]:
     """For each Python cache that is connected, the node that it follows, from 0."""
     addresses = [f"{server.host}:{server.port}" for server in deployment.servers]
     caches = map(as_map, as_map(deployment.call("INVALIDATIONS", "CACHES"))["caches"])
-    return [addresses.index(as_map(cache["connections"][0])["node"]) for cache in caches if cache["language"] == "python"]
+    nodes = [addresses.index(as_map(cache["connections"][0])["node"]) for cache in caches if cache["language"] == "python"]
+    if len(nodes) < deployment.setup.options.workers:
+        raise RuntimeError(f"only {len(nodes)} of {deployment.setup.options.workers} workers follow a node")
+    return nodes
 
 
-def start_replayer(stack: ExitStack, deployment: Deployment, scripts: Sequence[Script]) -> Program:
-    """Makes up the difference between --workers and --subscribers, spread over the nodes as the running workers are."""
+def start_replayer(stack: ExitStack, deployment: Deployment, scripts: Sequence[Script], nodes: Sequence[int]) -> Program:
+    """Makes up the difference between --workers and --subscribers, with subscribers that begin at `nodes` in turn."""
     options = deployment.setup.options
-    nodes = followed_nodes(deployment)
-    if len(nodes) < options.workers:
-        raise RuntimeError(f"only {len(nodes)} of {options.workers} workers follow a node")
     subscribers = [(scripts[number % len(scripts)], nodes[number % len(nodes)]) for number in range(options.subscribers - options.workers)]
     with tempfile.NamedTemporaryFile() as plan:
         pickle.dump((deployment.standalone_ports, subscribers), plan)

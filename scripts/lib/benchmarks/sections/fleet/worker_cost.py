@@ -10,7 +10,7 @@ from pathlib import Path
 from benchmarks.report import Row, Sample, Spread, medians
 from benchmarks.sections.cpu import threads_ns
 from benchmarks.sections.fleet.deployment import WRITTEN_PREFIX, Deployment
-from benchmarks.sections.fleet.workers import FEW, PREFIX, READS_PER_SECOND, Program, Workers, misses
+from benchmarks.sections.fleet.workers import FEW, LEAST_READS_PER_SECOND, PREFIX, READS_PER_SECOND, Program, Workers, misses
 from benchmarks.setup import Setup
 from benchmarks.targets import cpu_us
 from clusters import ROOT
@@ -100,12 +100,15 @@ def measure(setup: Setup, name: str, case: Case, deployment: Deployment) -> Row:
     row = Row(name, {side: medians(rounds, rounds[0]) for side, rounds in sides.items()}, {}, notes=deployment.take_notes())
     for side, rounds in sides.items():
         figure = "% of a core, earlier" if side == "earlier" else "% of a core"
-        row.ratios[figure] = Spread.of([sample["fresh_ms"] / 10 for sample in rounds])
+        percent = [sample["fresh_ms"] / 10 for sample in rounds]
+        # A median would leave out what happens in few rounds, such as a full garbage collection.
+        row.ratios[figure] = Spread(statistics.mean(percent), min(percent), max(percent))
     if case.rate:
         ours = sides["each second"]
         hits = 1 - sum(sample["misses"] for sample in ours) / sum(sample["reads"] for sample in ours)
         row.ratios["hits / reads"] = Spread.of([hits])
+        row.ratios["reads a second"] = Spread.of([sample["reads"] for sample in ours])
     if case.has_goal:
         row.goal = ("% of a core", "<=", GOAL_MS / 10)
-        row.further_goals = (("hits / reads", ">=", LEAST_HITS),)
+        row.further_goals = (("hits / reads", ">=", LEAST_HITS), ("reads a second", ">=", LEAST_READS_PER_SECOND))
     return row

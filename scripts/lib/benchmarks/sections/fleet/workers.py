@@ -23,12 +23,15 @@ HERE = Path(__file__).parent
 LIBRARIES = ("django", "node", "rust")
 PREFIX = "shop:"
 READS_PER_SECOND = 10
+# A worker whose reads stall has no misses either.
+LEAST_READS_PER_SECOND = 9
 KEYS = 20
 # Enough for a median, and too few to saturate two cores if each hears every write.
 FEW = 3
 # Many more would starve the nodes into elections.
 STARTING_AT_ONCE = 2
 SESSIONS_DATABASE = 1
+MAX_STALENESS_S = 2.0
 
 
 class Program:
