@@ -14,8 +14,10 @@ const MIN_PAUSE_MS = 10;
 const MAX_PAUSE_MS = 100;
 /** It is at least this share of the time since the last eviction, or since the first read, up to a limit. */
 const CALM_SHARE = 0.25;
-const MAX_CALM_PAUSE_MS = 3_000;
-/** Keys of each kind in a round, if nothing was evicted for as long as that limit. */
+const MAX_CALM_PAUSE_MS = 15_000;
+/** The cluster counts as evicting for so long after an eviction. */
+const EVICTING_MS = 3_000;
+/** Keys of each kind in a round after that. */
 const CALM_KEYS = 16;
 /** A connection that owes so many replies gets no further report. */
 const MAX_UNANSWERED = 1_024;
@@ -69,7 +71,7 @@ export class HitReports {
     this.#begunAt = Math.min(this.#begunAt, now);
     this.#turnover += turnover;
     if (turnover) this.#evictedAt = now;
-    const isEvicting = now - this.#evictedAt < MAX_CALM_PAUSE_MS;
+    const isEvicting = now - this.#evictedAt < EVICTING_MS;
     const calmMs = Math.min(CALM_SHARE * (now - Math.max(this.#evictedAt, this.#begunAt)), MAX_CALM_PAUSE_MS);
     if (this.#schedule.isEmpty) return isEvicting ? MAX_PAUSE_MS : Infinity;
     if (now - this.#last.at >= Math.max(this.#pauseMs, calmMs)) this.#round(now, isEvicting ? undefined : CALM_KEYS);

@@ -37,7 +37,7 @@ const UNBROKEN_SHARE = 0.2;
  */
 export function hasExpired({ log, until, isRemoved }, now, maxStalenessMs) {
   const isBroken = log.isPaused || log.brokenAt > log.verifiedAt;
-  const slack = isBroken ? 0 : Math.max(UNBROKEN_MS, UNBROKEN_SHARE * maxStalenessMs, 2 * log.proofMs);
+  const slack = isBroken ? 0 : Math.max(UNBROKEN_MS, UNBROKEN_SHARE * maxStalenessMs, log.lateMs);
   return isRemoved || (now >= until && log.verifiedAt >= until - slack);
 }
 
@@ -62,8 +62,8 @@ export class Log {
   /** Somebody waits until it is verified as of this time. */
   neededAt = -Infinity;
   onNeeded = () => {};
-  /** The time between the proofs of a replica; 0 if it has had none. */
-  proofMs = 0;
+  /** How old a replica's proof may get before the leader is asked; 0 if it has had none. */
+  lateMs = 0;
   /** The cache has stopped reading it, and has not caught up since. */
   isPaused = false;
   #start;

@@ -15,10 +15,12 @@ import { within } from "./within.js";
 
 /** @import { Cursor, LogEntry } from "./cursor.js" */
 
-/** Proofs are asked for so often within `maxStalenessMs`, and within these bounds. A log is *late* after two such intervals without one. */
-const PROOFS = 4;
-const MIN_PROOF_MS = 25;
-const MAX_PROOF_MS = 500;
+/** A log is *late* after half of `maxStalenessMs` without a proof, within these bounds. */
+const MIN_LATE_MS = 50;
+const MAX_LATE_MS = 1_000;
+/** Of that time: how long a request waits for changes, and how much longer its reply may take. Proofs are most of what a calm cache costs. */
+const WAIT_SHARE = 0.75;
+const REPLY_SHARE = 0.5;
 /** Between two transactions of a log, and after a failure. */
 const RETRY_MS = 100;
 /** So often a node that is not connected is looked at. */
@@ -57,7 +59,7 @@ const clamp = (value, least, most) => Math.min(Math.max(value, least), most);
 
 export class LogReader {
   #parts;
-  #proofMs;
+  #lateMs;
   #isRunning = true;
   /** Addresses of the nodes that have a loop. @type {Set<string>} */
   #watched = new Set();
@@ -72,7 +74,7 @@ export class LogReader {
   /** @param {Parts} parts @param {number} maxStalenessMs */
   constructor(parts, maxStalenessMs) {
     this.#parts = parts;
-    this.#proofMs = clamp(Math.floor(maxStalenessMs / PROOFS), MIN_PROOF_MS, MAX_PROOF_MS);
+    this.#lateMs = clamp(Math.floor(maxStalenessMs / 2), MIN_LATE_MS, MAX_LATE_MS);
   }
 
   get isRunning() {
@@ -81,7 +83,7 @@ export class LogReader {
 
   /** Whether every log has been verified lately. @param {number} now */
   isHealthy(now) {
-    return [...this.#parts.cursors.values()].every(({ log }) => log.verifiedAt >= Math.max(log.brokenAt, now - 2 * MAX_PROOF_MS));
+    return [...this.#parts.cursors.values()].every(({ log }) => log.verifiedAt >= Math.max(log.brokenAt, now - MAX_LATE_MS));
   }
 
   start() {
@@ -137,18 +139,19 @@ export class LogReader {
     const pace = new Pace();
     this.#watched.add(address);
     for (let cursors = this.#take(address); cursors.length; cursors = this.#take(address)) {
-      const due = cursors.filter((cursor) => this.#needsTransaction(cursor, address));
+      const isEarlier = this.#isEarlier(address);
+      const due = cursors.filter((cursor) => this.#needsTransaction(cursor, isEarlier));
       if (due.length === cursors.length) link.leave(address);
       // A shard that doesn't answer must not hold up the others.
       if (due.length) await within("a shard", Promise.all(due.map((cursor) => this.#read(cursor))), RETRY_MS).catch(() => {});
       const longestMs = owner.betweenReads(this.#turnover);
       this.#turnover = 0;
-      this.attend();
+      if (due.length) this.attend();
       const taken = this.#take(address);
       const idle = taken.filter((cursor) => this.#mayListen(cursor, address));
       const isTroubled = idle.length < taken.length || idle.some(({ log }) => this.#isLate(log));
       if (taken.length && !idle.some(({ hasNews }) => hasNews)) await this.#listen(address, idle, Math.min(longestMs, isTroubled ? RETRY_MS : Infinity));
-      for (const cursor of cursors) if (link.isDown(cursor.log.history)) cursor.isResuming = false;
+      for (const cursor of cursors) if (cursor.isResuming && link.isDown(cursor.log.history)) cursor.isResuming = false;
       const delayMs = pace.take(performance.now());
       if (delayMs) await sleep(delayMs);
       this.attend();
@@ -172,15 +175,15 @@ export class LogReader {
     return node !== undefined && this.#earlier.has(node.stream);
   }
 
-  /** @param {Cursor} cursor @param {string} address */
-  #needsTransaction({ log, isReading, isResuming, hasNews, askedAt }, address) {
+  /** @param {Cursor} cursor @param {boolean} isEarlier */
+  #needsTransaction({ log, isReading, isResuming, hasNews, askedAt }, isEarlier) {
     if (isReading) return false;
-    return hasNews || (!isResuming && performance.now() - askedAt >= RETRY_MS && (this.#isLate(log) || this.#isEarlier(address)));
+    return hasNews || (!isResuming && performance.now() - askedAt >= RETRY_MS && (isEarlier || this.#isLate(log)));
   }
 
   /** @param {import("./l1.js").Log} log */
   #isLate({ isPaused, verifiedAt, brokenAt, neededAt }) {
-    return isPaused || verifiedAt < Math.max(brokenAt, neededAt, performance.now() - 2 * this.#proofMs);
+    return isPaused || verifiedAt < Math.max(brokenAt, neededAt, performance.now() - this.#lateMs);
   }
 
   /** The options that only newer servers know. */
@@ -203,7 +206,7 @@ export class LogReader {
     const names = cursors.map(({ slot }) => logName(slot));
     const ids = cursors.map(({ id }) => id);
     const isEarlier = this.#earlier.has(socket);
-    const blockMs = Math.ceil(Math.min(isEarlier ? RETRY_MS : this.#proofMs, longestMs));
+    const blockMs = Math.ceil(Math.min(isEarlier ? RETRY_MS : WAIT_SHARE * this.#lateMs, longestMs));
     const options = isEarlier ? ["COUNT", 1] : ["COUNT", MAX_NEWS, ...this.#details(), "CONFIRM"];
     if (!isResuming) options.push("BLOCK", blockMs);
     try {
@@ -211,7 +214,7 @@ export class LogReader {
       const asking = withoutResending(node).callBuffer("xread", ...options, ...hearing.filter(), "STREAMS", ...names, ...ids);
       if (!isEarlier && !isResuming) this.#blocked.set(address, node);
       // A client for one node has no other to turn to.
-      const timeoutMs = address ? blockMs + Math.max(this.#proofMs, RETRY_MS) : Infinity;
+      const timeoutMs = address ? blockMs + Math.max(REPLY_SHARE * this.#lateMs, RETRY_MS) : Infinity;
       const reply = await within("a node", asking, timeoutMs).finally(() => this.#blocked.delete(address));
       if (generation !== this.#generation) return;
       for (const [name, entries] of /** @type {[Buffer, LogEntry[]][] | null} */ (reply) ?? []) {
@@ -247,8 +250,8 @@ export class LogReader {
     cursor.advance(id.toString());
     const now = performance.now();
     log.verifiedAt = Math.max(log.verifiedAt, Math.min(askedAt - Number(age.toString()), now));
-    log.proofMs = this.#proofMs;
-    if (log.verifiedAt >= now - 2 * this.#proofMs) log.isPaused = false;
+    log.lateMs = this.#lateMs;
+    if (log.verifiedAt >= now - this.#lateMs) log.isPaused = false;
     const count = Number(evicted.toString());
     if (cursor.evicted?.socket === socket) this.#turnover += CHANGES_PER_EVICTION * Math.max(count - cursor.evicted.count, 0);
     cursor.evicted = { count, socket };
