@@ -121,7 +121,7 @@ class Stream(Costs):
         reports = self.balancer.count("TOUCH")
         seconds = time.monotonic() - began
         self.assertLessEqual(proofs, 2 * seconds + 1 + 20 * self.balancer.count("SUBSCRIBE"))
-        self.assertLessEqual(reports, seconds / 3 + 1)
+        self.assertLessEqual(reports, seconds / 15 + 1)
 
     def test_pushes_are_batched_under_load(self):
         cache = self.cache(self.balancer.url, prefixes=[self.key])

@@ -153,7 +153,7 @@ class Follower:
                 self._is_proof_wanted = False
                 reporter.on_tick(now)
                 if self._is_idle(now):
-                    reporter.on_pause()
+                    reporter.on_pause(now)
                     return self._pause(subscription)
                 subscription.ask(now)
             if not subscription.connection.can_read(0):

@@ -12,9 +12,9 @@ from ._nodes import Nodes
 from ._pools import Pool
 from ._steps import Send, Signal, clock
 
-# Seconds between reports while the cluster evicts, and while it does not.
+# Seconds between reports while the cluster evicts, and while it does not. A report reaches every shard, and costs as much as ten proofs.
 BUSY_INTERVAL = 0.1
-QUIET_INTERVAL = 3.0
+QUIET_INTERVAL = 15.0
 # The cluster counts as evicting for so long after the last sign of it.
 EVICTION_MEMORY = 5.0
 REPORT_TIMEOUT = 1.0
@@ -46,8 +46,11 @@ class Reporter:
         self._is_due.set()
         self._worker.join()
 
-    def on_pause(self) -> None:
+    def on_pause(self, now: float) -> None:
+        """Reports the last hits, because no tick follows."""
         self._evicts_until = NEVER
+        self._next_quiet_report = NEVER
+        self.on_tick(now)
 
     def on_evictions(self, now: float, per_second: float | None = None) -> None:
         if per_second is not None:
