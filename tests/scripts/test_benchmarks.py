@@ -166,7 +166,7 @@ def test_a_small_fleet_is_measured_replayed_and_loses_a_node(tmp_path: Path) -> 
     kill = rows["failover 1"]["figures"]
     assert kill["replayed"]["count"] == 18 and kill["replayed"]["moved"] == 18 and kill["django"]["moved"] >= 1, printed
     assert all(0 < kill[side]["last_confirmed_ms"] < math.inf for side in ("django", "replayed")), printed
-    assert kill["cluster"]["elections"] >= kill["cluster"]["groups_of_the_node"] > 0, printed
+    assert kill["cluster"]["elections"] >= kill["cluster"]["shards_of_the_node"] > 0, printed
 
 
 @pytest.mark.long
@@ -179,12 +179,11 @@ def test_only_one_election_for_each_shard_of_a_killed_node_is_needed() -> None:
     def log(own: range, shards: range) -> str:
         return "".join(f"shard-{shard}: {'this node' if shard in own else 'node 3cf9'} leads now (term 1)\n" for shard in shards)
 
-    meta = "meta: this node leads now (term {})\n"
     # The victim, which is the first node, has handed shard 4 over before.
     handed_over = "shard-4: this node leads now (term 2), was 3cf9\n"
-    before = [log(range(1, 5), range(1, 13)), log(range(5, 13), range(1, 13)) + handed_over + meta.format(1)]
+    before = [log(range(1, 5), range(1, 13)), log(range(5, 13), range(1, 13)) + handed_over]
     needed = "".join(f"shard-{shard}: this node leads now (term 3)\n" for shard in (1, 2, 3))
     further = "shard-1: node 5bc3 leads now (term 4)\nshard-4: this node leads now (term 3)\n"
     votes = elections(before, [before[0], before[1] + needed], 0)
-    assert votes == {"groups_of_the_node": 3, "elections": 3, "further": 0, "undecided": 3}
-    assert elections(before, [before[0], before[1] + needed + further + meta.format(2)], 0)["further"] == 3
+    assert votes == {"shards_of_the_node": 3, "elections": 3, "further": 0, "undecided": 3}
+    assert elections(before, [before[0], before[1] + needed + further], 0)["further"] == 2

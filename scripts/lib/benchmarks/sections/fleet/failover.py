@@ -22,30 +22,30 @@ STEADY_S = 2.0
 # After GOAL_S, long enough for a worker to read each of its keys.
 LEAST_WATCH_S = 4.0
 TROUBLES = ("stalled", "late_losses", "errors")
-LEADS = re.compile(r"(shard-\d+|meta): (this node|node \w+) leads now \(term (\d+)\)")
+LEADS = re.compile(r"(shard-\d+): (this node|node \w+) leads now \(term (\d+)\)")
 
-# A Raft group, and a term in which it had a leader.
+# A shard, and a term in which it had a leader.
 Term = tuple[str, int]
 
 
 def terms_in(log: str, only_own: bool = False) -> set[Term]:
-    return {(group, int(term)) for group, leader, term in LEADS.findall(log) if leader == "this node" or not only_own}
+    return {(shard, int(term)) for shard, leader, term in LEADS.findall(log) if leader == "this node" or not only_own}
 
 
 def elections(before: Sequence[str], after: Sequence[str], victim: int) -> dict[str, float]:
-    """From the nodes' logs. Each group that the victim led needs one new leader; any other new term with a leader is `further`.
+    """From the nodes' logs. Each shard that the victim led needs one new leader; any other new term with a leader is `further`.
 
-    A term without a leader, as after a split vote, is `undecided`.
+    A term without a leader, as after a split vote, is `undecided`. Nodes do not log the metadata group's elections.
     """
     known = terms_in("".join(before))
     latest = dict(sorted(known))
-    if len(latest) != SHARDS + 1:
-        raise RuntimeError(f"the logs name the leaders of {len(latest)} of {SHARDS + 1} groups")
-    orphans = {group for group, _ in terms_in(before[victim], only_own=True) & set(latest.items())}
+    if len(latest) != SHARDS:
+        raise RuntimeError(f"the logs name the leaders of {len(latest)} of {SHARDS} shards")
+    orphans = {shard for shard, _ in terms_in(before[victim], only_own=True) & set(latest.items())}
     new = terms_in("".join(after)) - known
-    needed = len(orphans & {group for group, _ in new})
-    terms = sum(term - latest[group] for group, term in dict(sorted(new)).items())
-    return {"groups_of_the_node": len(orphans), "elections": len(new), "further": len(new) - needed, "undecided": terms - len(new)}
+    needed = len(orphans & {shard for shard, _ in new})
+    terms = sum(term - latest[shard] for shard, term in dict(sorted(new)).items())
+    return {"shards_of_the_node": len(orphans), "elections": len(new), "further": len(new) - needed, "undecided": terms - len(new)}
 
 
 def recovery(reports: Sequence[Sample]) -> dict[str, float]:

@@ -13,8 +13,8 @@ from proxy import Link, Proxy
 from waiting import wait_until
 
 WARM_UP_S = 1
-# Hit reports are seconds apart, and it takes two to know their distance.
-LEAST_WINDOW_S = 8
+# Hit reports are 15 s apart, and it takes two to know their distance.
+WINDOW_S = 32
 # Reconnections are jittered, so each worker is cut off several times.
 MOST_CUTS = 3
 BETWEEN_CUTS_S = 1
@@ -135,7 +135,7 @@ def record(deployment: Deployment) -> list[Script]:
         stack.enter_context(deployment.writing())
         time.sleep(WARM_UP_S)
         began = time.monotonic()
-        time.sleep(max(LEAST_WINDOW_S, 2 * deployment.setup.seconds))
+        time.sleep(WINDOW_S)
         ended = time.monotonic()
         recordings = [recorder.lines(began, ended) for recorder in recorders]
         for _ in range(min(MOST_CUTS, deployment.setup.rounds)):
