@@ -67,6 +67,6 @@ test("reports are few while nothing is evicted, and keep up once something is", 
   };
   reportsIn(0, 60_000, 0);
   for (let n = 0; n < 1_000; n++) read(String(n), 1, 1);
-  assert.equal(reportsIn(60_000, 65_900, 0), 32);
-  assert.equal(reportsIn(66_000, 66_500, 100), 968);
+  assert.equal(reportsIn(60_000, 89_900, 0), 32);
+  assert.equal(reportsIn(90_000, 90_500, 100), 968);
 });
