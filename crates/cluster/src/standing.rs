@@ -159,8 +159,7 @@ impl Inspector {
 
     fn is_fresh(&self, group: &Group) -> bool {
         let (now, limit) = (Instant::now(), STALE.max(self.0.site.timing.election_max * 3));
-        group.lease().is_valid(now)
-            || group.as_of().is_some_and(|as_of| now.saturating_duration_since(as_of) <= limit)
+        group.lease().is_valid(now) || group.is_up_to_date(limit, now)
     }
 
     fn is_led(&self, group: &Group) -> bool {

@@ -197,6 +197,13 @@ impl Group {
         self.0.lease.since(now).filter(|_| self.is_continuous()).max(self.0.inbox.freshness.as_of(now))
     }
 
+    /// Whether a quorum stood behind the state here within this time, whichever member led then. Unlike [`Group::as_of`], this holds
+    /// on while a former leader waits for its successor's first word. For probes and health: no read may rest on it.
+    pub fn is_up_to_date(&self, limit: Duration, now: Instant) -> bool {
+        let led = self.0.lease.last_backed(now).filter(|_| self.is_continuous());
+        led.max(self.as_of()).is_some_and(|backed| now.saturating_duration_since(backed) <= limit)
+    }
+
     /// Whether its log is [known](crate::recovery::continuity) to continue what clients have seen.
     pub fn is_continuous(&self) -> bool {
         self.0.outside.continuity.is_proven()

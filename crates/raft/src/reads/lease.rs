@@ -74,6 +74,15 @@ impl Lease {
         (!self.is_revoked() && !was_suspended(since, now)).then_some(since)
     }
 
+    /// When a majority last stood behind it, also if it has been revoked since; `None`: never, or it is forfeited, or the machine was
+    /// suspended since.
+    pub(crate) fn last_backed(&self, now: Instant) -> Option<Instant> {
+        let nanos = self.span.since.load(Ordering::Acquire);
+        let since = self.start + Duration::from_nanos(nanos);
+        let is_forfeited = self.span.until.load(Ordering::Acquire) == NEVER_AGAIN;
+        (nanos > 0 && !is_forfeited && !was_suspended(since, now)).then_some(since)
+    }
+
     fn nanos(&self, moment: Instant) -> u64 {
         moment.saturating_duration_since(self.start).as_nanos() as u64
     }
@@ -228,6 +237,19 @@ mod tests {
         assert!(!lease.is_valid(now + Duration::from_millis(9)));
         lease.revoke();
         assert!(!lease.is_valid(now));
+    }
+
+    #[test]
+    fn its_last_backing_outlasts_a_lease_unless_that_is_forfeited() {
+        let start = Instant::now();
+        let now = start + SECOND;
+        let lease = Lease::new(start);
+        assert_eq!(lease.last_backed(now), None);
+        lease.extend(Backing::new(now, SECOND, RIGHT));
+        lease.revoke();
+        assert_eq!(lease.last_backed(now), Some(now));
+        lease.forfeit();
+        assert_eq!(lease.last_backed(now), None);
     }
 
     #[test]

@@ -131,10 +131,7 @@ impl Context {
             return Some(Hindrance::NoMember);
         }
         let groups = self.groups.load();
-        let is_fresh = |group: &Group| {
-            group.is_within(FRESH, now)
-                || group.as_of().is_some_and(|as_of| now.saturating_duration_since(as_of) <= FRESH)
-        };
+        let is_fresh = |group: &Group| group.is_up_to_date(FRESH, now);
         let may_lack = self.may_lack_shards(view);
         let has_been_ready = self.observations.has_been_ready.load(Relaxed);
         view.topology.shards.keys().find_map(|shard| {
