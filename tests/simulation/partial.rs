@@ -23,10 +23,12 @@ const NOTICE: u64 = 2_400;
 const FAILOVER: u64 = 2_000;
 /// The replicas of dead nodes are given to others within this time (ms).
 const REPLACEMENT: u64 = 30_000;
+/// Between two probes of one node (ms): well below a leader's heartbeat.
+const PROBE: u64 = 10;
 
 /// Lets it happen; what came of it in words. `None`: it does not come to an end.
 pub fn tell(world: &mut World, seed: u64) -> Option<String> {
-    for failure in [break_link, leave_one_link, lose_shard, lose_metadata] {
+    for failure in [break_link, leave_one_link, lose_shard, lose_metadata, hand_over] {
         ports::check(world);
         failure(world, seed)?;
         world.network.mend_all();
@@ -53,7 +55,8 @@ fn break_link(world: &mut World, seed: u64) -> Option<()> {
         world.network.cut(address(other), address(named));
     }
     world.step_until(GRACE, |_| false);
-    expect(world, "closed before the grace is over", closed(&mut clients), BTreeSet::new());
+    let early = &closed(&mut clients) - &replaceable(world, seed, named, other);
+    expect(world, "closed before the grace is over", early, BTreeSet::new());
     world.step_until(NOTICE, |_| false);
     let closed = closed(&mut clients);
     expect(world, "closed far from the broken link", &closed - &[named, other].into(), BTreeSet::new());
@@ -74,13 +77,15 @@ fn leave_one_link(world: &mut World, seed: u64) -> Option<()> {
     let shard = topology.shards.values().nth(seed as usize % topology.shards.len())?;
     let leader = number(world, shard.home);
     let follower = number(world, shard.voting().find(|id| *id != shard.home)?);
+    let named = said(world, 0, async |door| master(&door).await)?;
+    let replaceable = &replaceable(world, seed, named, leader) - &[leader, follower].into();
     let mut clients = connect(world);
     world.trace.note(format!("node {leader} reaches only node {follower}"));
     world.network.isolate(address(leader));
     world.network.mend(address(leader), address(follower));
     world.network.mend(address(follower), address(leader));
     world.step_until(GRACE + NOTICE, |_| false);
-    expect(world, "closed for one node's links", closed(&mut clients), [leader].into());
+    expect(world, "closed for one node's links", &closed(&mut clients) - &replaceable, [leader].into());
     let all = Vec::from_iter(keys(&topology).into_values());
     for node in (0..world.nodes().len()).filter(|node| *node != leader) {
         expect_served(world, node, &all)?;
@@ -120,9 +125,10 @@ fn lose_shard(world: &mut World, seed: u64) -> Option<()> {
         let named = said(world, node, async |door| master(&door).await)?;
         expect(world, &format!("node {node} names a dead node"), dead.contains(&named), false);
         let info = said(world, node, async |door| ask(&door, Port::Cluster, &["CLUSTER", "INFO"]).await)?;
-        let found = (is_ready(world, node)?, words(&info).concat().contains("cluster_state:ok"));
+        let probe = said(world, node, async |door| readiness(&door).await)?;
+        let found = (probe == "ready", words(&info).concat().contains("cluster_state:ok"));
         let wanted = !requires_full_coverage(seed);
-        expect(world, &format!("node {node} is ready, and ok"), found, (wanted, wanted));
+        expect(world, &format!("node {node} ({probe}) is ready, and ok"), found, (wanted, wanted));
     }
     world.kill(survivor, false);
     world.start(survivor);
@@ -146,6 +152,35 @@ fn lose_metadata(world: &mut World, seed: u64) -> Option<()> {
         expect_served(world, node, &spared)?;
     }
     Some(())
+}
+
+/// A leader gives way to a follower. It has heard from no other leader for long, and is up to date all the same.
+fn hand_over(world: &mut World, seed: u64) -> Option<()> {
+    world.step_until(2 * FAILOVER, |_| false);
+    let topology = topology(world);
+    let shard = topology.shards.values().nth(seed as usize % topology.shards.len())?;
+    let leader = number(world, shard.home);
+    let follower = number(world, shard.voting().find(|id| *id != shard.home)?);
+    let door = world.doors.lock()[follower].clone()?;
+    let asking = world.spawn(async move { ask(&door, Port::Cluster, &["CLUSTER", "FAILOVER"]).await });
+    let until = world.now + 2 * FAILOVER;
+    let mut probes = BTreeSet::new();
+    while world.now < until {
+        probes.insert(said(world, leader, async |door| readiness(&door).await)?);
+        world.step_until(PROBE, |_| false);
+    }
+    let reply = world.wait_for(asking, PATIENCE)??;
+    expect(world, "the failover is refused", reply.as_error(), None);
+    expect(world, "the former leader's probes", probes, ["ready".into()].into());
+    Some(())
+}
+
+/// The Sentinels' master, if it fails `/ready` without this leader. The Sentinels then name another, and it fences its clients.
+fn replaceable(world: &World, seed: u64, master: usize, leader: usize) -> BTreeSet<usize> {
+    let topology = topology(world);
+    let led = topology.shards.values().filter(|shard| number(world, shard.home) == leader);
+    let followers = led.flat_map(|shard| shard.voting()).map(|id| number(world, id));
+    followers.filter(|node| *node == master && requires_full_coverage(seed)).collect()
 }
 
 /// A key of each shard that keeps its majority.
