@@ -142,6 +142,7 @@ pub fn read(request: &Request, mut replies: Vec<Frame>) -> Answer {
             (_, Some(_)) => {
                 Answer::Replies(vec![Frame::Error("that a spoilt transaction was executed".into())])
             }
+            (Frame::Array(replies), None) if are_all_refused(&replies) => Answer::Refused,
             (Frame::Array(replies), None) => Answer::Replies(replies),
             (last, None) => Answer::Replies(vec![last]),
         },
@@ -153,6 +154,12 @@ pub fn read(request: &Request, mut replies: Vec<Frame>) -> Answer {
         }
         (_, first) => first.unwrap_or(Answer::Replies(replies)),
     }
+}
+
+/// As in Redis, a full cache lets a transaction of scripts run, and refuses each at its first write.
+fn are_all_refused(replies: &[Frame]) -> bool {
+    let is_refused = |reply: &Frame| reply.as_error().is_some_and(|error| error.starts_with("OOM"));
+    !replies.is_empty() && replies.iter().all(is_refused)
 }
 
 /// What a reply says instead of a result, if it is an error that clients must expect.

@@ -44,10 +44,14 @@ pub fn recover(world: &mut World, seed: u64) -> Option<u64> {
     let limit = WRITES + (CLIENTS + ASIDE * world.layout.nodes()) as u64 * world.round_trip;
     // Other clients give up at random, also sooner than two round trips.
     client.patience = limit..limit + 1;
+    let mut fences = Vec::from_iter(world.nodes().iter().flatten().map(|node| node.server.fence.closings()));
     let probing = world.spawn(async move {
         for number in 0..CLIENTS {
-            if !matches!(client.request(&probe(number)).await, Outcome::Replies(_)) {
-                return false;
+            while !matches!(client.request(&probe(number)).await, Outcome::Replies(_)) {
+                // A replaced master may learn of its absence only now, from a leader's refusal. It closes its clients once.
+                let has_closed = fences.iter().position(|fence| fence.has_changed().unwrap_or(false));
+                let Some(fence) = has_closed else { return false };
+                fences.swap_remove(fence);
             }
             client.trace.note(format!("probe {number} is written"));
         }
