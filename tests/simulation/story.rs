@@ -12,7 +12,7 @@ use crate::connection::Kind;
 use crate::entropy;
 use crate::faults::Faults;
 use crate::full;
-use crate::invariants::health::{PATIENCE, come_to_rest, recover};
+use crate::invariants::health::{Fences, PATIENCE, come_to_rest, recover};
 use crate::invariants::linearizable::Pair;
 use crate::invariants::staleness::{Counts, Weather};
 use crate::invariants::{
@@ -38,6 +38,8 @@ pub const CHAOS: u64 = 5_000;
 const CALM: u64 = 500;
 /// A near cache takes in a frame a millisecond, so it needs so long (ms) for those that have waited behind a late one.
 const CATCHING_UP: u64 = 600;
+/// A near cache may take so long (ms) to notice that its connection was closed, and to follow another node.
+const NOTICING: u64 = 1_100;
 /// Long enough for every key's time to live to be over, every push to arrive, every write to be on the disks (ms).
 pub const REST: u64 = 1_200;
 
@@ -123,10 +125,14 @@ fn endure(world: &mut World, seed: u64) -> Option<String> {
     world.staleness.set_weather(Weather::Mended);
     let heard_all = world.now + LATE.1 + CATCHING_UP;
     faults.heal(world);
+    let mut fences = Fences::of(world);
     let recovery = recover(world, seed)?;
     let mended = world.now;
     // What is on its way to caches since before has come by then.
     world.step_until(CALM.max(heard_all.saturating_sub(world.now)), |_| false);
+    while fences.take_closing() {
+        world.step_until(NOTICING + CATCHING_UP, |_| false);
+    }
     world.staleness.set_weather(Weather::Calm);
     world.step_until(CALM, |_| false);
     atomic::require_work(world, &work.transfers);

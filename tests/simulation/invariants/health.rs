@@ -4,7 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use slotcast_base::id::{GroupId, MemberId};
+use slotcast_base::time::Millis;
 use slotcast_keyspace::memory::totals::Usage;
+use tokio::sync::watch;
 
 use crate::client::{Client, Outcome};
 use crate::node::{NODES, Node};
@@ -22,6 +24,22 @@ const ASIDE: usize = 3;
 const META_VOTERS: usize = 5;
 /// Between two looks (ms).
 const EVERY: u64 = 10;
+
+/// The nodes that may yet close their clients for a fault that is over: a replaced master may learn of its absence only later, from a
+/// leader's refusal.
+pub struct Fences(Vec<watch::Receiver<Millis>>);
+
+impl Fences {
+    pub fn of(world: &World) -> Fences {
+        Fences(world.nodes().iter().flatten().map(|node| node.server.fence.closings()).collect())
+    }
+
+    /// Whether another node has closed them. Each counts once.
+    pub fn take_closing(&mut self) -> bool {
+        let closed = self.0.iter().position(|fence| fence.has_changed().unwrap_or(false));
+        closed.map(|node| self.0.swap_remove(node)).is_some()
+    }
+}
 
 /// Waits until the cluster is in good health, and tries whether it is; how long that took (ms). `None`: never.
 pub fn recover(world: &mut World, seed: u64) -> Option<u64> {
@@ -44,14 +62,13 @@ pub fn recover(world: &mut World, seed: u64) -> Option<u64> {
     let limit = WRITES + (CLIENTS + ASIDE * world.layout.nodes()) as u64 * world.round_trip;
     // Other clients give up at random, also sooner than two round trips.
     client.patience = limit..limit + 1;
-    let mut fences = Vec::from_iter(world.nodes().iter().flatten().map(|node| node.server.fence.closings()));
+    let mut fences = Fences::of(world);
     let probing = world.spawn(async move {
         for number in 0..CLIENTS {
             while !matches!(client.request(&probe(number)).await, Outcome::Replies(_)) {
-                // A replaced master may learn of its absence only now, from a leader's refusal. It closes its clients once.
-                let has_closed = fences.iter().position(|fence| fence.has_changed().unwrap_or(false));
-                let Some(fence) = has_closed else { return false };
-                fences.swap_remove(fence);
+                if !fences.take_closing() {
+                    return false;
+                }
             }
             client.trace.note(format!("probe {number} is written"));
         }
