@@ -6,20 +6,17 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use rand::RngExt;
+use slotcast_base::id::GroupId;
 use slotcast_session::context::Context;
 
 use crate::client::Client;
 use crate::connection::Request;
-use crate::node::Node;
 use crate::setting::PARTIAL_SEEDS;
 use crate::workload::{FILLER_TAGS, command, filler_key};
 use crate::world::World;
 
 /// Each node's `maxmemory`.
 const LIMITS: [u64; 3] = [64 << 10, 48 << 10, 64 << 10];
-/// By so much a node with a higher limit may pass the lowest: the size of a replica's tables depends on how it got its keys. It is less
-/// than one value.
-const TABLE_SLACK: u64 = 1 << 10;
 /// Keys of a hash tag. So few that their table's size does not depend on its hash seed.
 const KEYS_A_TAG: usize = 7;
 const VALUE_BYTES: usize = 1500;
@@ -77,22 +74,33 @@ pub async fn fill(mut client: Client, stop: Arc<AtomicBool>) -> Client {
 ///
 /// The limits are those in force: a node that returns to more keys than its own allows goes by the others' until they fit.
 pub fn check(world: &mut World, seed: u64) -> u64 {
-    let most = |world: &World, figure: fn(&Context) -> u64| {
-        world.nodes().iter().flatten().map(|node| figure(&node.server.context)).max().unwrap_or(0)
-    };
     let fits = |world: &World| {
-        let nodes = || world.nodes().iter().flatten();
-        let limit = |node: &Node| node.server.context.config.live().maxmemory.min(LIMITS[0]);
+        let nodes = || world.nodes().iter().flatten().map(|node| &*node.server.context);
+        let limit = |node: &Context| node.config.live().maxmemory.min(LIMITS[0]);
         let lowest = nodes().map(limit).min().unwrap_or(0);
-        let is_within =
-            |node: &Node| node.server.context.used_memory() <= limit(node).min(lowest + TABLE_SLACK);
+        // The size of a replica's tables depends on how it got its keys. So a node may pass the lowest limit with keys that fit it elsewhere.
+        let fitting = Vec::from_iter(nodes().filter(|node| node.used_memory() <= lowest).map(key_counts));
+        let is_within = |node| fitting.contains(&key_counts(node)) && node.used_memory() <= limit(node);
         !is_full(seed) || nodes().all(is_within)
     };
     world.step_until(CATCHES_UP, fits);
-    let evicted = most(world, |context| context.metrics.evicted_keys.count());
+    let counts = world.nodes().iter().flatten().map(|node| node.server.context.metrics.evicted_keys.count());
+    let evicted = counts.max().unwrap_or(0);
     if is_full(seed) != (evicted > 0) || !fits(world) {
-        let used = most(world, Context::used_memory);
-        world.trace.violation(format!("{evicted} keys are evicted, and a node holds {used} bytes"));
+        let contexts = world.nodes().iter().flatten().map(|node| &node.server.context);
+        let held = Vec::from_iter(contexts.map(|node| (node.used_memory(), node.config.live().maxmemory)));
+        world.trace.violation(format!("{evicted} keys are evicted, and the nodes hold and allow {held:?}"));
     }
     evicted
+}
+
+/// How many keys each of a node's replicas has in each database.
+fn key_counts(context: &Context) -> Vec<(GroupId, u32, i64)> {
+    let mut counts = Vec::new();
+    for (shard, first) in context.keyspaces.load().iter() {
+        counts.extend(first.databases().map(|keyspace| (*shard, keyspace.number, keyspace.usage().keys)));
+    }
+    counts.retain(|(.., keys)| *keys > 0);
+    counts.sort_unstable();
+    counts
 }
