@@ -102,6 +102,8 @@ class Generator:
         own = [template for family in self.families for template in templates(FAMILIES[family])]
         fitting = [template for template in templates(further) if {"any", *self.families} & set(template.split())]
         self.templates = own * 2 + templates(OF_ANY_KEY) + fitting
+        # Keys whose time has come, and that may still await their removal.
+        self.lapsed: list[str] = []
 
     def all_keys(self) -> list[str]:
         return [key for keys in self.keys.values() for key in keys]
@@ -152,10 +154,15 @@ class Generator:
     def watched(self) -> list[Request]:
         """What comes between surely changes its keys, or surely does not: Redis counts some writes that change nothing."""
         between = self.random.choice(["EXISTS any any", "MSET any x", "MSET any x any x", "BITOP NOT any end{a}"])
-        return [self.request("WATCH any+"), self.request(between)._replace(is_other=self.random.random() < 0.7), *self.transaction()]
+        watch = self.request("WATCH any+")
+        # A removal at the moment of EXEC can fail the watch of an absent key in its slot, which is a listed difference.
+        removals = [Request(["DEL", key]) for key in self.lapsed]
+        self.lapsed.clear()
+        return [*removals, watch, self.request(between)._replace(is_other=self.random.random() < 0.7), *self.transaction()]
 
     def expiry(self) -> list[Request]:
         key = self.key("any")
+        self.lapsed.append(key)
         return [Request(["PEXPIRE", key, "20"]), Request(["EXISTS", key], is_awaited=True)]
 
     def steps(self) -> Iterator[list[Request]]:
