@@ -102,6 +102,13 @@ def test_the_server_takes_what_it_refused_once_the_import_is_closed() -> None:
     assert "resume or abort it" in error_of(target, "IMPORT", "BEGIN", 0, "another")
     follow(source, target, taken(r"slotcast follow --finish or (\S+)", error_of(target, "DEL", "own"))).ends(0)
     assert target.call("DEL", "own") == 0
+
+
+@pytest.mark.long
+def test_a_cluster_of_version_7_is_divided_once_the_import_is_closed(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("SLOTCAST_VERSION", "7")
+    source, target = filled(Redis()), cluster_of_one("--cluster-shards", 1)
+    monkeypatch.delenv("SLOTCAST_VERSION")
     import_and_kill(source, target)
     assert "finish it first" in error_of(target, "CLUSTER", "ARRANGE", "SHARDS", 2)
     move(source, target)
