@@ -40,6 +40,7 @@ static REWRITERS: LazyLock<[Rewriter; 2]> = LazyLock::new(|| {
         is_cluster: true,
         is_divided: true,
         has_standalone_port: true,
+        spans_shards: true,
     };
     [
         Rewriter::new(Shards::one(), &[ALL_SLOTS], Dialect::Redis).with_source(source.clone()),

@@ -5,6 +5,7 @@
 
 #![no_main]
 
+#[allow(dead_code, reason = "this target begins with bytes, not arguments")]
 #[path = "../../crates/wire/tests/oracle/checks.rs"]
 mod checks;
 
