@@ -1,8 +1,6 @@
 //! What a committed entry costs a copy: decode, parse, lock, execute, effects. On a million keys visited at random;
 //! entries of 1, 16 and 64 SETs, with and without somebody who listens to effects.
 
-#![expect(missing_docs, reason = "criterion_group! makes a function without documentation")]
-
 mod entries;
 
 use std::sync::Arc;

@@ -2,8 +2,6 @@
 //! a committed SET costs a copy while nobody tracks, while a thousand idle connections do, while all keys are broadcast
 //! to one, and while each key that is set was read since it was set last.
 
-#![expect(missing_docs, reason = "criterion_group! makes a function without documentation")]
-
 mod entries;
 
 use std::hint::black_box;

@@ -14,7 +14,7 @@ fn main() {
     }
     let folder = env::var_os("OUT_DIR").expect("Cargo sets OUT_DIR");
     let status = Command::new("cc")
-        .args(["-shared", "-fPIC", "-O1", "-Wall", "-U_FORTIFY_SOURCE", SOURCE, "-ldl", "-o"])
+        .args(["-std=gnu23", "-shared", "-fPIC", "-O1", "-Wall", "-U_FORTIFY_SOURCE", SOURCE, "-ldl", "-o"])
         .arg(Path::new(&folder).join("bad_disk.so"))
         .status()
         .expect("a C compiler named cc");

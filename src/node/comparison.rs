@@ -172,7 +172,7 @@ impl Judge<'_> {
         let judged = heard.into_iter().filter_map(|(id, others)| {
             let (shard, group) = self.replicas.get(id)?;
             let state = group.state().borrow().clone();
-            let voters = Some(state.voters.into_keys().collect()).filter(|_| !state.joint)?;
+            let voters = (!state.joint).then(|| state.voters.into_keys().collect())?;
             Some((id, (group, difference(&shard.samples.latest(), &others, &voters)?)))
         });
         judged.collect()

@@ -195,7 +195,7 @@ pub async fn save_now(server: &Server) -> Result<(), String> {
     let saved = apart(move || {
         own_directory(&config).map_err(|error| error.to_string())?;
         // The file gets no key of an unfinished import.
-        let saved = Some(first.changes()).filter(|_| !first.import.is_active());
+        let saved = (!first.import.is_active()).then_some(first.changes());
         chores::measure(Chore::Snapshots, || save(&first, &path, now))?;
         // The next start would prefer it.
         abandoned.iter().try_for_each(Folder::remove_abandoned).map(|()| saved)

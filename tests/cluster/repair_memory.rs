@@ -70,8 +70,8 @@ fn returns_to_snapshots(name: &str, shards: usize, databases: usize) {
     cluster.stop(AWAY);
     cluster.write(20..60);
     // After a start a node's log begins at its snapshot, however lately a follower was heard.
-    for node in 0..AWAY {
-        assert_eq!(ask(cluster.ports[node], &["BGSAVE"]).unwrap(), "+Background saving started");
+    for &port in &cluster.ports[..AWAY] {
+        assert_eq!(ask(port, &["BGSAVE"]).unwrap(), "+Background saving started");
     }
     for node in 0..AWAY {
         let saves = || figure(&ask(cluster.ports[node], &["INFO"]).unwrap(), "rdb_bgsave_in_progress");

@@ -20,7 +20,7 @@ class BadDisk:
         library = Path(tempfile.gettempdir()) / "bad_disk.so"
         if not library.exists():
             source = ROOT / "crates/testkit/src/bad_disk.c"
-            subprocess.run(["cc", "-shared", "-fPIC", "-O1", "-U_FORTIFY_SOURCE", source, "-ldl", "-o", library], check=True)
+            subprocess.run(["cc", "-std=gnu23", "-shared", "-fPIC", "-O1", "-U_FORTIFY_SOURCE", source, "-ldl", "-o", library], check=True)
         self.controls, path = tempfile.mkstemp()
         os.ftruncate(self.controls, WORD.size * len(CONTROLS))
         self.env = {"LD_PRELOAD": str(library), "BAD_DISK_FOLDER": str(folder), "BAD_DISK_CONTROLS": path}

@@ -37,7 +37,7 @@ def test_writes_of_surviving_masters_are_stopped() -> None:
 def test_a_full_spool_gets_room_or_another_folder() -> None:
     folder = Path(tempfile.mkdtemp())
     library, is_full = folder / "full_disk.so", folder / "full"
-    subprocess.run(["cc", "-shared", "-fPIC", "-o", library, Path(__file__).parent / "fixtures/full_disk.c", "-ldl"], check=True)
+    subprocess.run(["cc", "-std=gnu23", "-shared", "-fPIC", "-o", library, Path(__file__).parent / "fixtures/full_disk.c", "-ldl"], check=True)
     for makes_room in (True, False):
         source, target = Redis("redis7", "--repl-backlog-size", "1mb"), Slotcast()
         gate, is_open = Gate(target.port), threading.Event()

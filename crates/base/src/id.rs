@@ -172,8 +172,7 @@ impl FromStr for NodeId {
             return Err(ParseNodeIdError);
         }
         let mut bytes = [0; NODE_ID_LEN];
-        for (byte, pair) in bytes.iter_mut().zip(text.as_bytes().chunks_exact(2)) {
-            let &[high, low] = pair else { return Err(ParseNodeIdError) };
+        for (byte, &[high, low]) in bytes.iter_mut().zip(text.as_bytes().as_chunks().0) {
             *byte = (digit(high)? << 4 | digit(low)?) as u8;
         }
         Ok(NodeId(bytes))

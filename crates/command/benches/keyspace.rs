@@ -1,8 +1,6 @@
 //! What a request costs between its arguments and its reply: lookup, needs, lock, function, bytes. On a million keys
 //! visited at random, so that a cache miss is part of it, as in a server; the staged prefetch that hides them is not.
 
-#![expect(missing_docs, reason = "criterion_group! makes a function without documentation")]
-
 use std::hint::black_box;
 
 use criterion::{Criterion, criterion_group, criterion_main};

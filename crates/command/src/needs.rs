@@ -51,7 +51,7 @@ fn several(command: &Command, args: Args<'_>) -> Result<Needs, NoKeys> {
     if reaches_beyond(command, args) {
         return Ok(Needs::Everything);
     }
-    let mut slots: SmallVec<[u16; 8]> = positions.iter().map(|at| slot_of(args.at(*at as usize))).collect();
+    let mut slots: SmallVec<u16, 8> = positions.iter().map(|at| slot_of(args.at(*at as usize))).collect();
     slots.sort_unstable();
     slots.dedup();
     if command.runs_scripts() {
@@ -88,7 +88,7 @@ pub fn union_of(all: impl IntoIterator<Item = Needs>) -> Needs {
     if all.peek().is_none() {
         return first;
     }
-    let (mut slots, mut walks) = (SmallVec::<[u16; 8]>::new(), false);
+    let (mut slots, mut walks) = (SmallVec::<u16, 8>::new(), false);
     for needs in std::iter::once(first).chain(all) {
         match needs {
             Needs::Slot(slot) if slots.last() == Some(&slot) => {}
@@ -158,7 +158,7 @@ mod tests {
     #[test]
     fn a_union_holds_both() {
         let text = |one, other| format!("{:?}", union_of([one, other]));
-        let many = |slots: &[u16]| Needs::Slots(SmallVec::from_slice(slots));
+        let many = |slots: &[u16]| Needs::Slots(SmallVec::from(slots));
         assert_eq!(text(Needs::Slot(3), Needs::Slot(3)), "Slot(3)");
         assert_eq!(text(many(&[3, 9]), Needs::Slot(5)), "Slots([3, 5, 9])");
         assert_eq!(text(Needs::Nothing, Needs::Slot(5)), "Everything");

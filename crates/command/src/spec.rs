@@ -210,7 +210,7 @@ pub struct Deprecated {
 }
 
 /// The arguments that are keys.
-pub type KeyPositions = SmallVec<[u32; 4]>;
+pub type KeyPositions = SmallVec<u32, 4>;
 
 /// The keys cannot be told from these arguments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -398,8 +398,7 @@ fn read_output_limits(limits: &mut OutputLimits, words: &[&str]) -> Result<(), S
         return Err("Wrong number of arguments in buffer limit configuration.".to_owned());
     }
     let mut changed = *limits;
-    for four in words.chunks_exact(4) {
-        let [class, hard, soft, seconds] = *four else { continue };
+    for &[class, hard, soft, seconds] in words.as_chunks::<4>().0 {
         let limit = match class.to_ascii_lowercase().as_str() {
             "normal" => &mut changed.normal,
             "replica" | "slave" => &mut changed.replica,

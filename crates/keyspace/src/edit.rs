@@ -311,7 +311,7 @@ impl Locked<'_> {
 
     /// Puts a record under its own key.
     pub(super) fn put_record(&mut self, record: Record) {
-        let key: SmallVec<[u8; 64]> = record.key().into();
+        let key: SmallVec<u8, 64> = record.key().into();
         let Some((_, slot)) = self.slot_mut(&key, Touch::Replace) else { return };
         let version = slot.next_version();
         if self.insert(record, version) == Some(true) {
@@ -392,7 +392,7 @@ impl Locked<'_> {
         let (keyspace, used, now) = (self.keyspace(), self.now_used(), self.now());
         record.set_version(version);
         let hash = keyspace.hash(record.key());
-        let noted = self.audience.cares_for(record.key()).then(|| Key::from_slice(record.key()));
+        let noted = self.audience.cares_for(record.key()).then(|| Key::from(record.key()));
         let (added, lasts) = (record.usage(), record.lasts_until());
         let at = self.number(record.key());
         let slot = self.held_slot_mut(at)?;
@@ -413,7 +413,7 @@ impl Locked<'_> {
 
     fn note(&mut self, slot: u16, key: &[u8], change: Change) {
         if self.audience.cares_for(key) {
-            self.effects.push(Effect::Key { slot, key: Key::from_slice(key), change, scope: Scope::All });
+            self.effects.push(Effect::Key { slot, key: Key::from(key), change, scope: Scope::All });
         }
     }
 }

@@ -7,9 +7,9 @@
 use smallvec::SmallVec;
 
 /// What one request did, in order; mostly one change of a key that is not long, which takes no allocation.
-pub type Effects = SmallVec<[Effect; 1]>;
+pub type Effects = SmallVec<Effect, 1>;
 /// A changed key.
-pub type Key = SmallVec<[u8; 31]>;
+pub type Key = SmallVec<u8, 31>;
 
 /// One change.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,7 +33,7 @@ impl Effect {
     /// The key, if only one has changed.
     pub fn changed(&self) -> Option<&[u8]> {
         match self {
-            Effect::Key { key, change, .. } => Some(&**key).filter(|_| *change != Change::Missed),
+            Effect::Key { key, change, .. } => (*change != Change::Missed).then_some(&**key),
             Effect::Flushed => None,
         }
     }

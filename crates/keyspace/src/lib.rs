@@ -141,7 +141,7 @@ pub fn prefetch_keys(places: &[(&Keyspace, u16, u64)]) {
     for (keyspace, slot, hash) in places {
         keyspace.slots[*slot as usize % SLOTS].hint.prefetch(*hash);
     }
-    let records: SmallVec<[_; FETCHED_AT_ONCE]> = places
+    let records: SmallVec<_, FETCHED_AT_ONCE> = places
         .iter()
         .filter_map(|(keyspace, slot, hash)| {
             keyspace.slots[*slot as usize % SLOTS].slot.try_lock()?.likely_address(*hash)

@@ -61,9 +61,9 @@ pub enum Needs {
     /// One slot.
     Slot(u16),
     /// Several; ascending, without repetition.
-    Slots(SmallVec<[u16; 8]>),
+    Slots(SmallVec<u16, 8>),
     /// These, and further ones that show only later (a script's: [`Locked::reach`]).
-    AtLeast(SmallVec<[u16; 8]>),
+    AtLeast(SmallVec<u16, 8>),
     /// Every slot (FLUSHALL, a transaction with such a command).
     Everything,
 }
@@ -322,7 +322,7 @@ impl<'k> Locked<'k> {
 
     /// Starts fetching the records of the next keys, [`FETCHED`] at most: one after the other each would be waited for.
     pub fn fetch<'a>(&self, keys: impl Iterator<Item = &'a [u8]>) {
-        let places: SmallVec<[_; FETCHED]> = keys
+        let places: SmallVec<_, FETCHED> = keys
             .take(FETCHED)
             .map(|key| (self.number(key), key))
             .map(|(slot, key)| (slot, self.keyspace.prefetch_bucket(slot, key)))

@@ -79,11 +79,11 @@ impl Shard {
         let keyspace = &*self.keyspace;
         let mut wait = BriefWait::default();
         loop {
-            let next: SmallVec<[_; FETCHED_AT_ONCE]> = keys.by_ref().take(FETCHED_AT_ONCE).collect();
+            let next: SmallVec<_, FETCHED_AT_ONCE> = keys.by_ref().take(FETCHED_AT_ONCE).collect();
             if next.is_empty() {
                 break;
             }
-            let places: SmallVec<[_; FETCHED_AT_ONCE]> =
+            let places: SmallVec<_, FETCHED_AT_ONCE> =
                 next.iter().map(|(key, _)| (keyspace, slot_of(key), keyspace.hash(key))).collect();
             places.iter().for_each(|(_, slot, _)| keyspace.prefetch_slot(*slot));
             prefetch_keys(&places);

@@ -1,5 +1,5 @@
 // The preloaded half of bad_disk.rs: it stands between a process and glibc's calls on the files below one folder.
-// It is C because stable Rust cannot define variadic functions such as open.
+// It is C so that the compiler checks each signature against glibc's headers.
 
 #define _GNU_SOURCE
 #include <dirent.h>
@@ -10,7 +10,6 @@
 #include <limits.h>
 #include <stdarg.h>
 #include <stdatomic.h>
-#include <stdbool.h>
 #include <stdint.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -32,7 +31,7 @@
 #define REAL(name) ({ \
     static void *_Atomic found; \
     if (!found) found = dlsym(RTLD_NEXT, #name); \
-    (__typeof__(&name))found; \
+    (typeof(&name))found; \
 })
 
 // The control file, in the order of `Control` in bad_disk.rs. Zero switches a fault off.
@@ -51,7 +50,7 @@ __attribute__((constructor)) static void attach(void) {
     folder = getenv("BAD_DISK_FOLDER");
     if (!controls || !folder) return;
     int fd = REAL(open)(controls, O_RDWR);
-    void *mapped = mmap(NULL, sizeof *disk, PROT_READ | PROT_WRITE, MAP_SHARED, fd, 0);
+    void *mapped = mmap(nullptr, sizeof *disk, PROT_READ | PROT_WRITE, MAP_SHARED, fd, 0);
     if (mapped == MAP_FAILED || !realpath(folder, resolved_folder)) {
         perror("bad_disk");
         _exit(1);
@@ -69,7 +68,7 @@ static int64_t now(void) {
 // Sleeps until `end`, or until `fault` is switched off.
 static void wait_until(int64_t end, _Atomic int64_t *fault) {
     for (int64_t left = end - now(); left > 0 && *fault; left = end - now())
-        nanosleep(&(struct timespec){.tv_nsec = left < POLL ? left : POLL}, NULL);
+        nanosleep(&(struct timespec){.tv_nsec = left < POLL ? left : POLL}, nullptr);
 }
 
 static bool is_below(const char *path, const char *top) {

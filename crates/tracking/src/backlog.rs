@@ -79,7 +79,7 @@ pub struct Backlog {
     broken: Option<u64>,
     alone: Keys,
     /// By prefix.
-    together: Vec<(SmallVec<[u8; 31]>, Keys)>,
+    together: Vec<(SmallVec<u8, 31>, Keys)>,
     /// The positions there of all prefixes but the first few.
     further_prefixes: foldhash::HashMap<Box<[u8]>, usize>,
     /// How many keys are there.
@@ -113,7 +113,7 @@ impl Backlog {
                 }
                 self.further_prefixes.insert(prefix.into(), group);
             }
-            self.together.push((SmallVec::from_slice(prefix), Keys::default()));
+            self.together.push((SmallVec::from(prefix), Keys::default()));
         }
         let place = self.together[group].1.push(key);
         self.count += 1;

@@ -42,14 +42,14 @@ impl<const PLACES: usize> Filter<PLACES> {
     pub fn enter(&self, hash: u64) {
         let counts = self.counts.get_or_init(|| (0..PLACES).map(|_| AtomicU8::new(0)).collect());
         let more = |count: u8| Some(count.saturating_add(1));
-        let _ = counts[hash as usize & Self::MASK].fetch_update(Relaxed, Relaxed, more);
+        let _ = counts[hash as usize & Self::MASK].try_update(Relaxed, Relaxed, more);
     }
 
     /// Something with this hash that had entered has gone.
     pub fn leave(&self, hash: u64) {
         let Some(counts) = self.counts.get() else { return };
         let less = |count: u8| if count == u8::MAX { None } else { count.checked_sub(1) };
-        let _ = counts[hash as usize & Self::MASK].fetch_update(Relaxed, Relaxed, less);
+        let _ = counts[hash as usize & Self::MASK].try_update(Relaxed, Relaxed, less);
     }
 }
 

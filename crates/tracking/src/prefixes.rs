@@ -75,7 +75,7 @@ impl<M> Prefixes<M> {
     /// From now on the member is told of keys that begin with `prefix`.
     pub fn join(&mut self, prefix: &[u8], id: u64, member: M) {
         let (lengths, outline) = (&mut self.lengths, &self.outline);
-        let members = self.members.entry_ref(prefix).or_insert_with(|| {
+        let members = self.members.entry(prefix.into()).or_insert_with(|| {
             *lengths.entry(prefix.len()).or_insert(0) += 1;
             outline.prefixes.enter(outline.hasher.hash_one(prefix));
             outline.draw_lengths(lengths.keys());

@@ -21,9 +21,9 @@ use smallvec::SmallVec;
 use crate::filter::Filter;
 
 /// The readers of a key.
-pub type Readers = SmallVec<[u64; 2]>;
+pub type Readers = SmallVec<u64, 2>;
 /// A key.
-pub type Key = SmallVec<[u8; 31]>;
+pub type Key = SmallVec<u8, 31>;
 
 const STRIPES: usize = 256;
 /// Of the filter, in bytes: with a table at its default limit it still knows three of five keys that nobody has read.
@@ -82,7 +82,7 @@ impl Default for Table {
 }
 
 /// Keys that were let go, with those to tell.
-pub type LetGo = SmallVec<[(Key, Readers); 1]>;
+pub type LetGo = SmallVec<(Key, Readers), 1>;
 
 impl Table {
     /// Notes that `reader` has read `key` in a copy of `shard`. `limit`: keys the table may hold; those it lets go
@@ -114,8 +114,7 @@ impl Table {
                 stripe.bytes = stripe.bytes + entry.bytes() - bytes;
             }
             None => {
-                let entry =
-                    Entry { key: Key::from_slice(key), shard, readers: Readers::from_slice(&[reader]) };
+                let entry = Entry { key: Key::from(key), shard, readers: Readers::from([reader]) };
                 stripe.items += 1;
                 stripe.bytes += entry.bytes();
                 stripe.entries.insert_unique(hash, entry, |entry| self.hash(&entry.key));

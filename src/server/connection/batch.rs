@@ -138,7 +138,7 @@ impl Batch {
         if self.used < 2 {
             return;
         }
-        let mut places = SmallVec::<[_; MAX_BATCH]>::new();
+        let mut places = SmallVec::<_, MAX_BATCH>::new();
         let mut at = 0;
         for prepared in self.requests() {
             if let (Some((slot, position)), Some(Entry { command, .. })) = (prepared.fetched, prepared.entry)

@@ -24,8 +24,8 @@ use crate::server::split::PartReplies;
 /// See the module's documentation.
 #[derive(Default)]
 pub struct Run {
-    pub pieces: SmallVec<[Submitted; 1]>,
-    pub members: SmallVec<[Member; 1]>,
+    pub pieces: SmallVec<Submitted, 1>,
+    pub members: SmallVec<Member, 1>,
     /// The piece of each part of the requests that are split.
     pub parts: Vec<u16>,
     /// It has blocking requests, whose elements may have to be put back.

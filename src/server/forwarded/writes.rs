@@ -425,7 +425,7 @@ fn check(
     requests: &[(u32, &[u8])],
     write: &Write<'_>,
 ) -> Result<(), Refusal> {
-    let databases = SmallVec::<[u32; 4]>::from_iter(requests.iter().map(|(database, _)| *database));
+    let databases = SmallVec::<u32, 4>::from_iter(requests.iter().map(|(database, _)| *database));
     let shard = shard.database(databases.first().copied().unwrap_or(0));
     let parse = |(_, encoded)| {
         let mut request = Request::default();

@@ -10,7 +10,7 @@ use crate::server::script::spared::Spared;
 
 /// Each was current at a moment since those requests have come; with its leader's time then, if this node follows.
 #[derive(Clone, Default)]
-pub struct Confirmed(SmallVec<[(GroupId, Option<AsOf>); 1]>);
+pub struct Confirmed(SmallVec<(GroupId, Option<AsOf>), 1>);
 
 /// A leader's time, and the scripts that it ran then.
 pub type AsOf = (Millis, Option<Arc<Spared>>);

@@ -25,7 +25,7 @@ impl Connection {
     pub(super) async fn take_run(&mut self, run: &mut Run) -> Deferred {
         let sent = Instant::now();
         let length = run.members.last().map_or(0, |last| last.bytes.end);
-        let mut outcomes = SmallVec::<[Outcome; 1]>::new();
+        let mut outcomes = SmallVec::<Outcome, 1>::new();
         let mut goes_aside = false;
         for piece in &mut run.pieces {
             let answer = match &mut piece.answer {

@@ -72,7 +72,8 @@ impl Connection {
             (self.input, self.session.replies, self.session.tracking.scope, self.runnable) =
                 (input, replies, scope, true);
             self.recorded = recorded;
-            Some(std::mem::replace(&mut self.output, output)).filter(|_| !self.closing)
+            let replaced = std::mem::replace(&mut self.output, output);
+            (!self.closing).then_some(replaced)
         }
         .boxed()
     }

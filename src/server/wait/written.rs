@@ -11,7 +11,7 @@ use smallvec::SmallVec;
 #[derive(Default)]
 pub struct Written {
     /// The index of its last write to each shard, in the order of those writes.
-    indexes: SmallVec<[(GroupId, u64); 1]>,
+    indexes: SmallVec<(GroupId, u64), 1>,
     /// Its early fills since the last WAIT, which have no index yet; one item for each shard.
     fills: Vec<Fills>,
     /// A WAIT has found that a fill may be lost, and nothing was written since: a repeat must not succeed.

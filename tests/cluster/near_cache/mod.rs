@@ -258,7 +258,7 @@ fn while_all_is_well_nothing_outdated_is_served_for_long() {
         acknowledged.lock().resize(50, Vec::new());
         let (writer, times) = (scene.writer.clone(), acknowledged.clone());
         let writing = tokio::spawn(async move {
-            for n in 0.. {
+            for n in 0..usize::MAX {
                 let (key, version) = (n % 50, n / 50);
                 writer.set(format!("hot:{key}"), version.to_string(), None).await.unwrap();
                 times.lock()[key].push(Instant::now());

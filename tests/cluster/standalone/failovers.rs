@@ -20,7 +20,7 @@ fn count_through(cluster: &mut Cluster, failovers: usize, each: usize) {
         let count = |(mut client, way): (Plain, &str)| {
             let mut sums = Vec::new();
             // The last quarter waits for the kill, so that it never comes too late.
-            while let Ok(before) = left.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(1)) {
+            while let Ok(before) = left.try_update(Relaxed, Relaxed, |left| left.checked_sub(1)) {
                 while before < each / AT_ONCE / 4 && !is_dead.load(Relaxed) {
                     std::thread::sleep(std::time::Duration::from_millis(1));
                 }

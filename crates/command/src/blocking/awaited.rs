@@ -26,7 +26,7 @@ const COUNTED_BLOCKS: usize = 64;
 /// See the module's documentation.
 pub struct Awaited {
     /// The keys, in the request's order.
-    pub keys: SmallVec<[Box<[u8]>; 1]>,
+    pub keys: SmallVec<Box<[u8]>, 1>,
     /// Requests with the same one compete for what a key has.
     pub queue: Arc<[u8]>,
     /// The least idle time of `XREADGROUP … CLAIM`.
@@ -77,7 +77,7 @@ impl Awaited {
             What::Entries(_) => Arc::default(),
             What::Unread(group, _) => queue_of_group(group),
         };
-        let mut keys = SmallVec::<[Box<[u8]>; 1]>::new();
+        let mut keys = SmallVec::<Box<[u8]>, 1>::new();
         for spec in command.keys.iter().filter(|spec| spec.flags != "RW INSERT") {
             let only = Command { keys: std::slice::from_ref(spec), ..*command };
             let positions = only.key_positions(args).unwrap_or_default();
@@ -252,7 +252,7 @@ pub fn undo(args: Args<'_>, reply: &[u8]) -> Option<OwnedArgs> {
             args.at(3 + keys).eq_ignore_ascii_case(b"left")
         }
         b"bzpopmin" | b"bzpopmax" | b"bzmpop" => {
-            let scored = taken.chunks_exact(2).flat_map(|pair| [&pair[1], &pair[0]]);
+            let scored = taken.as_chunks::<2>().0.iter().flat_map(|pair| [&pair[1], &pair[0]]);
             let head = [&b"ZADD"[..], key, b"NX"].into_iter();
             return Some(head.chain(scored.map(|leaf| &leaf[..])).collect());
         }

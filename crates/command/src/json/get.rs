@@ -20,7 +20,7 @@ use crate::json::searches::Searches;
 use crate::reply_limit::check;
 
 pub fn get(keys: &Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
-    let (mut style, mut paths) = (Style::default(), SmallVec::<[&[u8]; 4]>::new());
+    let (mut style, mut paths) = (Style::default(), SmallVec::<&[u8], 4>::new());
     let mut words = args.from(2).iter();
     while let Some(word) = words.next() {
         let mut value = || words.next().ok_or_else(|| CommandError::arity("json.get"));

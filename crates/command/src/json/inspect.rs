@@ -51,7 +51,7 @@ fn write_each(
     Ok(())
 }
 
-type Nodes<'d> = SmallVec<[Node<'d>; 1]>;
+type Nodes<'d> = SmallVec<Node<'d>, 1>;
 
 /// The optional path behind the key at this position, and its matches if the key exists.
 fn look_up<'a, 'd>(

@@ -77,7 +77,7 @@ fn plain_scalar(text: &[u8]) -> Option<Shape<'_>> {
 }
 
 /// The values to insert into an array, and the size of their text with a comma for each.
-pub fn parse_all(texts: Args<'_>) -> Result<(SmallVec<[Document; 1]>, usize), Invalid> {
+pub fn parse_all(texts: Args<'_>) -> Result<(SmallVec<Document, 1>, usize), Invalid> {
     let (mut values, mut size) = (SmallVec::new(), 0);
     for text in texts {
         let value = parse(text)?;

@@ -122,7 +122,7 @@ impl Step<'_> {
 /// Edits that borrow from the request, and not from the document.
 #[derive(Default)]
 pub struct Plan<'v> {
-    steps: SmallVec<[Step<'v>; 1]>,
+    steps: SmallVec<Step<'v>, 1>,
 }
 
 impl<'v> Plan<'v> {

@@ -25,7 +25,7 @@ impl<'d> Relocation<'d> {
         if shared > self.found.len() {
             return None;
         }
-        self.sought = Location::from_slice(location);
+        self.sought = Location::from(location);
         self.found.truncate(shared);
         let mut old = location[..shared].iter().copied().try_fold(self.original, Node::child)?;
         let mut new = self.found.iter().copied().try_fold(edited, Node::child)?;

@@ -73,7 +73,7 @@ fn update<'v>(
             *document = edited;
             return Ok(changed);
         }
-        let (mut plan, mut answers) = (Plan::default(), SmallVec::<[_; 1]>::new());
+        let (mut plan, mut answers) = (Plan::default(), SmallVec::<_, 1>::new());
         for target in matches {
             let (answer, edit) = decide(target.node)?.unzip();
             answers.push(answer);

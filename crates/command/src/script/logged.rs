@@ -89,7 +89,7 @@ pub(super) fn run(
     only_reads: bool,
     reply: &mut Reply<'_>,
 ) -> Outcome {
-    let given: SmallVec<[&[u8]; 8]> = args.from(3).iter().collect();
+    let given: SmallVec<&[u8], 8> = args.from(3).iter().collect();
     let (declared, arguments) = given.split_at(count);
     let bounds = Bounds { only_reads, home: declared.first().map(|key| slot_of(key)) };
     let call = Call { keys: declared, arguments, seed: keys.random(), now: keys.now(), limit: MAX_REPLY };

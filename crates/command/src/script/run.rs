@@ -354,7 +354,7 @@ impl Running<'_, '_> {
                 return Ok(());
             }
         };
-        let given: SmallVec<[&[u8]; 8]> = args.from(3).iter().collect();
+        let given: SmallVec<&[u8], 8> = args.from(3).iter().collect();
         let (keys, arguments) = given.split_at(script.keys);
         let Setting { caller, patience, .. } = self.setting;
         self.home = keys.first().filter(|_| self.setting.database.is_none()).map(|key| slot_of(key));

@@ -16,7 +16,7 @@ pub trait Statistics {
 #[derive(Debug, Default)]
 pub struct Tally {
     /// Each command's whole name, calls and failures.
-    commands: SmallVec<[(&'static str, u64, u64); 4]>,
+    commands: SmallVec<(&'static str, u64, u64), 4>,
     lookups: Lookups,
 }
 

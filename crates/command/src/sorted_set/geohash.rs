@@ -176,7 +176,7 @@ impl Area {
     }
 
     /// Ranges of scores that hold all positions in here, and others.
-    pub fn scores(&self) -> SmallVec<[Range<f64>; 9]> {
+    pub fn scores(&self) -> SmallVec<Range<f64>, 9> {
         /// The middle, north, south, east, west, and between them.
         const AROUND: [(i32, i32); 9] =
             [(0, 0), (0, 1), (0, -1), (1, 0), (-1, 0), (1, 1), (-1, 1), (1, -1), (-1, -1)];
@@ -191,7 +191,7 @@ impl Area {
                     || x < 0 && across.start < longitudes.start
                     || x > 0 && across.end > longitudes.end)
         };
-        let mut squares: SmallVec<[Square; 9]> =
+        let mut squares: SmallVec<Square, 9> =
             AROUND.iter().filter(|around| is_needed(around)).map(|around| square.beside(*around)).collect();
         // With few squares on the map some neighbours are the same.
         squares.dedup();

@@ -120,7 +120,7 @@ impl AddOptions {
 
     /// What becomes of a member with this score; `None`: it stays as it is.
     fn apply(&self, old: Option<f64>, given: f64) -> Result<Option<f64>, CommandError> {
-        let Some(old) = old else { return Ok(Some(given).filter(|_| !self.old)) };
+        let Some(old) = old else { return Ok((!self.old).then_some(given)) };
         if self.new {
             return Ok(None);
         }
@@ -129,7 +129,7 @@ impl AddOptions {
             return Err(CommandError::text("ERR resulting score is not a number (NaN)"));
         }
         let refused = self.up && score <= old || self.down && score >= old;
-        Ok(Some(score).filter(|_| !refused))
+        Ok((!refused).then_some(score))
     }
 
     /// Whether a member's score so far has a part in that.
@@ -151,7 +151,7 @@ fn zincrby(keys: &mut Locked<'_>, args: Args<'_>, reply: &mut Reply<'_>) -> Outc
     add(keys, args.at(1), &options, &entries(args.from(2))?, reply)
 }
 
-type Entries<'a> = SmallVec<[(f64, &'a [u8]); 4]>;
+type Entries<'a> = SmallVec<(f64, &'a [u8]), 4>;
 
 /// Scores, each with its member behind it.
 fn entries(pairs: Args<'_>) -> Result<Entries<'_>, CommandError> {

@@ -153,9 +153,9 @@ pub fn interval(first: &[u8], last: &[u8]) -> Result<(StreamId, StreamId), Comma
 /// Writes an id.
 pub fn write_id(id: StreamId, reply: &mut Reply<'_>) {
     // Two numbers of up to 20 digits, and a dash.
-    let mut text = SmallVec::<[u8; 64]>::from_slice(itoa::Buffer::new().format(id.ms).as_bytes());
+    let mut text = SmallVec::<u8, 64>::from(itoa::Buffer::new().format(id.ms).as_bytes());
     text.push(b'-');
-    text.extend_from_slice(itoa::Buffer::new().format(id.seq).as_bytes());
+    text.extend_from_slice_copy(itoa::Buffer::new().format(id.seq).as_bytes());
     reply.bulk(&text);
 }
 

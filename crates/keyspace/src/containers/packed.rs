@@ -250,8 +250,8 @@ impl Packed {
         let last = (self.len() / EACH - 1) * EACH;
         if row * EACH != last {
             let moved = self.range(last..last + EACH);
-            let contents = SmallVec::<[u8; 256]>::from_slice(moved.contents);
-            let heads = SmallVec::<[u8; 8]>::from_slice(moved.heads);
+            let contents = SmallVec::<u8, 256>::from(moved.contents);
+            let heads = SmallVec::<u8, 8>::from(moved.heads);
             let apart = moved.apart.to_vec();
             let moved = Cells { contents: &contents, heads: &heads, apart: &apart };
             self.splice_from(row * EACH..(row + 1) * EACH, &moved);
@@ -311,7 +311,7 @@ impl Packed {
             return; // Nearly always.
         }
         let apart = self.apart.get_or_insert_default();
-        let texts: SmallVec<[Text; 2]> = texts.collect();
+        let texts: SmallVec<Text, 2> = texts.collect();
         make_room(&mut apart.texts, texts.len().saturating_sub(gone.len()));
         apart.heap += texts.iter().map(Text::memory).sum::<usize>();
         apart.heap -= apart.texts.splice(gone, texts).map(|text| text.memory()).sum::<usize>();
@@ -616,10 +616,10 @@ mod tests {
                 let positions = at.min(model.len())..model.len().min(at + usize::from(count));
                 prop_assert!(has(packed.range(positions.clone()), &model[positions]));
                 prop_assert_eq!(packed.get(model.len()), None);
-                let numbers = model.chunks_exact(2).filter_map(|row| Cell::of(&row[1]).number());
+                let numbers = model.as_chunks::<2>().0.iter().filter_map(|row| Cell::of(&row[1]).number());
                 prop_assert!(packed.last_numbers::<2>().eq(numbers));
                 for text in model.iter().chain(&texts) {
-                    let row = model.chunks_exact(2).position(|row| row[0] == *text);
+                    let row = model.as_chunks::<2>().0.iter().position(|row| row[0] == *text);
                     prop_assert_eq!(packed.find::<2>(Cell::of(text)), row);
                 }
             }

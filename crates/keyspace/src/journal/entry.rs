@@ -32,9 +32,9 @@ pub enum Entry<'a> {
         /// Where its random sequence began.
         seed: u64,
         /// Those that it was about, the selected one first.
-        databases: SmallVec<[u32; 2]>,
+        databases: SmallVec<u32, 2>,
         /// The command and its arguments.
-        words: SmallVec<[&'a [u8]; 8]>,
+        words: SmallVec<&'a [u8], 8>,
     },
     /// The texts of all libraries of functions, after a change of them.
     Functions(Vec<&'a [u8]>),
@@ -159,7 +159,6 @@ fn number<N: TryFrom<u64>>(from: &mut &[u8]) -> Result<N, Malformed> {
 
 #[cfg(test)]
 mod tests {
-    use smallvec::smallvec;
 
     use super::*;
 
@@ -168,7 +167,7 @@ mod tests {
         let entries: [(Entry<'_>, &[u8]); 10] = [
             (Entry::Begin { rules: 5, lineage: 128 }, b"\x01\x05\x80\x01"),
             (
-                Entry::Request { now: 9, seed: 8, databases: smallvec![3, 0], words: smallvec![&b"ab"[..]] },
+                Entry::Request { now: 9, seed: 8, databases: [3, 0].into(), words: [&b"ab"[..]].into() },
                 b"\x02\x09\x08\x02\x01\x03\x00\x02ab",
             ),
             (Entry::Removal { now: 9, database: 1, key: b"k", is_eviction: false }, b"\x03\x09\x01\x01k"),

@@ -123,7 +123,7 @@ fn read_entries(
             names.iter().zip(rest.take(count)?).collect()
         } else {
             let count = rest.count()?.checked_mul(2).ok_or(Unfit::DAMAGED)?;
-            rest.take(count)?.chunks_exact(2).map(|pair| (&pair[0], &pair[1])).collect()
+            rest.take(count)?.as_chunks::<2>().0.iter().map(|pair| (&pair[0], &pair[1])).collect()
         };
         rest.take(1)?; // how many elements it had
         if flags & DELETED != 0 {

@@ -118,7 +118,7 @@ fn name(
         if at % FETCHED_AT_ONCE == 0 {
             let next = due[at..].iter().take(FETCHED_AT_ONCE);
             let places = next.map(|entry| (keyspace, entry.slot(), entry.hash()));
-            prefetch_keys(&places.collect::<SmallVec<[_; FETCHED_AT_ONCE]>>());
+            prefetch_keys(&places.collect::<SmallVec<_, FETCHED_AT_ONCE>>());
         }
         let Some(slot) = wait.lock(keyspace, entry.slot()) else {
             retry_later(keyspace, (entry.slot(), entry.hash()), now);

@@ -56,7 +56,7 @@ impl Sampler {
         let (mut left, mut is_done) = (self.runs() as usize, false);
         let (mut wait, mut busy) = (BriefWait::default(), 0);
         while left > 0 && !is_done && busy < MAX_BUSY_RUNS {
-            let drawn: SmallVec<[Place; RUNS_AT_ONCE]> =
+            let drawn: SmallVec<Place, RUNS_AT_ONCE> =
                 (0..left.min(RUNS_AT_ONCE)).filter_map(|_| self.next_run()).collect();
             left = left.saturating_sub(RUNS_AT_ONCE);
             drawn.iter().for_each(|run| keyspace.prefetch_slot(run.slot));

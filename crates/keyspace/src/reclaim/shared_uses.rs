@@ -37,8 +37,8 @@ pub fn put(slot: u16, record: &Record, now: Millis, out: &mut Vec<u8>) {
 pub fn merge(keyspace: &Keyspace, mut bytes: &[u8], now: Millis) -> Result<(), Malformed> {
     let mut wait = BriefWait::default();
     while !bytes.is_empty() {
-        let mut uses = SmallVec::<[_; FETCHED_AT_ONCE]>::new();
-        let mut places = SmallVec::<[_; FETCHED_AT_ONCE]>::new();
+        let mut uses = SmallVec::<_, FETCHED_AT_ONCE>::new();
+        let mut places = SmallVec::<_, FETCHED_AT_ONCE>::new();
         while !bytes.is_empty() && uses.len() < FETCHED_AT_ONCE {
             let (slot, [count]) = (u16::from_le_bytes(take(&mut bytes)?) % SLOTS as u16, take(&mut bytes)?);
             let (idle, key) = (read_short(&mut bytes)?, read_short_bytes(&mut bytes)?);

@@ -6,6 +6,7 @@
 //! A table that is rebuilt at the same size, as by a [relocation](crate::memory::relocation), is not begun again. A record may then
 //! be met twice, or move behind the cursor and wait for the next pass.
 
+use parking_lot::MutexGuard;
 use slotcast_base::prefetch::prefetch;
 use slotcast_wire::slot::SLOTS;
 
@@ -46,6 +47,8 @@ impl Keyspace {
             if at.bucket >= at.buckets {
                 (at.slot, at.bucket, at.busy_steps) = (at.slot + 1, 0, 0);
             }
+            // The next turn may want the same slot at once, and would get it before a thread that is blocked on it.
+            MutexGuard::unlock_fair(slot);
         }
         at.slot == SLOTS
     }

@@ -17,6 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::MutexGuard;
 use slotcast_wire::slot::SLOTS;
 
 use crate::locked::Locked;
@@ -280,6 +281,9 @@ impl Cut {
             true => ahead.write_slot(number, &slot, out),
             false => ahead.write_part((number, &slot), &mut self.unwritten, find, out),
         }
+        // The next step may want the same locks at once, and would get them before a writer that is blocked on one.
+        MutexGuard::unlock_fair(state);
+        MutexGuard::unlock_fair(slot);
         self.unwritten.is_empty().then_some(())
     }
 

@@ -20,6 +20,6 @@ pub struct Watchers {
 }
 
 /// Those that still run. They are told without the lock of [`Watchers`], since a writer may have to wait for one.
-pub(super) fn running<T, N: Copy>(all: &[(Weak<T>, N)]) -> SmallVec<[(Arc<T>, N); 4]> {
+pub(super) fn running<T, N: Copy>(all: &[(Weak<T>, N)]) -> SmallVec<(Arc<T>, N), 4> {
     all.iter().filter_map(|(watcher, number)| Some((watcher.upgrade()?, *number))).collect()
 }

@@ -22,7 +22,7 @@ const BLOCK_BYTES: usize = 4096;
 const BLOCK_ENTRIES: usize = 256;
 
 /// The bytes of some entries in their block.
-type Spans = SmallVec<[Range<usize>; 1]>;
+type Spans = SmallVec<Range<usize>, 1>;
 
 /// One entry.
 #[derive(Clone, Copy, Debug)]

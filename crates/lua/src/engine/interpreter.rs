@@ -54,7 +54,8 @@ pub fn run(
         let mut interpreter = ManuallyDrop::new(kept.take().map_or_else(Interpreter::new, Ok)?);
         let ended = interpreter.run(program, given, running, limit, reply);
         let is_sound = running.end() != Some(End::NoMemory) && interpreter.tidy_up(running);
-        *kept = Some(ManuallyDrop::into_inner(interpreter)).filter(|_| is_sound);
+        let interpreter = ManuallyDrop::into_inner(interpreter);
+        *kept = is_sound.then_some(interpreter);
         ended
     })
 }

@@ -10,7 +10,7 @@ const TOKEN_DIGITS: usize = 16;
 #[derive(Clone, Debug)]
 pub struct FirstHit {
     /// The entry's key.
-    pub key: SmallVec<[u8; SHORT_KEY]>,
+    pub key: SmallVec<u8, SHORT_KEY>,
     /// Tells the entry from a later one of the same key, which has a first hit of its own.
     pub taken_at: u64,
     /// Its value looks like a scope's token.

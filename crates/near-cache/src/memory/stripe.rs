@@ -40,7 +40,7 @@ const _: () = assert!(size_of::<Option<Entry>>() == 128);
 #[repr(align(64))]
 pub struct Entry {
     /// Whose.
-    pub key: SmallVec<[u8; SHORT_KEY]>,
+    pub key: SmallVec<u8, SHORT_KEY>,
     /// What; none: the key doesn't exist.
     pub content: Option<Content>,
     /// When it was true.
@@ -210,7 +210,7 @@ mod tests {
     use super::*;
 
     fn entry(key: &str) -> Entry {
-        let key = SmallVec::from_slice(key.as_bytes());
+        let key = SmallVec::from(key.as_bytes());
         Entry {
             key,
             content: None,

@@ -91,7 +91,7 @@ impl Newest {
     /// The time of a write that is made `now`. No two have the same, so it is the write's number too.
     pub fn tick(&self, now: Duration) -> Duration {
         let next = |last: u64| (last + 1).max(micros(now) as u64);
-        let last = self.last.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |last| Some(next(last)));
+        let last = self.last.try_update(Ordering::Relaxed, Ordering::Relaxed, |last| Some(next(last)));
         Duration::from_micros(next(last.unwrap_or_else(|last| last)))
     }
 

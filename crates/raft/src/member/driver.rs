@@ -169,7 +169,7 @@ impl Driver {
     fn forget_clients(&self) {
         let (outside, relaxed) = (&self.inside.outside, Ordering::Relaxed);
         outside.is_awaited.store(false, relaxed);
-        let _ = outside.read_for.fetch_update(relaxed, relaxed, |looks| looks.checked_sub(1));
+        let _ = outside.read_for.try_update(relaxed, relaxed, |looks| looks.checked_sub(1));
     }
 
     fn look_at_disk(&self, now: Instant) {

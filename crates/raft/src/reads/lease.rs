@@ -128,7 +128,7 @@ impl Lease {
 
     fn end_at(&self, until: u64) {
         let unless_forfeited = |before| (before != NEVER_AGAIN).then_some(until);
-        let _ = self.span.until.fetch_update(Ordering::AcqRel, Ordering::Acquire, unless_forfeited);
+        let _ = self.span.until.try_update(Ordering::AcqRel, Ordering::Acquire, unless_forfeited);
     }
 }
 
@@ -213,7 +213,7 @@ impl Answered {
 /// The greatest value that a majority of each of `quorums` reaches.
 fn reached<T: Ord + Copy>(quorums: &[BTreeSet<MemberId>], of: impl Fn(&MemberId) -> Option<T>) -> Option<T> {
     let majority = |voters: &BTreeSet<MemberId>| {
-        let mut values: SmallVec<[_; 8]> = voters.iter().map(&of).collect();
+        let mut values: SmallVec<_, 8> = voters.iter().map(&of).collect();
         values.sort_unstable();
         values.get((voters.len().max(1) - 1) / 2).copied().flatten()
     };

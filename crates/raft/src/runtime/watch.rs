@@ -38,7 +38,7 @@ type IsNews<T> = Box<dyn FnMut(&T) -> bool + Send>;
 
 struct Waiters<T> {
     /// At most one for each receiver, with its ticket.
-    wakers: SmallVec<[(u64, Waker); 2]>,
+    wakers: SmallVec<(u64, Waker), 2>,
     tickets: u64,
     is_news: Option<IsNews<T>>,
 }

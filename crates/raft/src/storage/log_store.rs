@@ -420,7 +420,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             callback.io_completed(Ok(()));
             return Ok(());
         };
-        let mut written: SmallVec<[(LogId, [u8; 1], Bytes); 8]> = SmallVec::new();
+        let mut written: SmallVec<(LogId, [u8; 1], Bytes), 8> = SmallVec::new();
         for entry in entries {
             let (head, rest) = encode_payload(&entry);
             written.push((entry.log_id, head, rest));

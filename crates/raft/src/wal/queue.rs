@@ -23,7 +23,7 @@ pub struct Batch {
     /// Encoded, but without marks: their segment is not known yet.
     pub bytes: Vec<u8>,
     /// Who is to hear the outcome.
-    pub done: SmallVec<[Done; 4]>,
+    pub done: SmallVec<Done, 4>,
     /// Whether they hear it only after a sync, whatever the log's mode.
     pub is_durable: bool,
     /// On a full disk it overtakes entries and may take the last room, so that a leader there can step down.

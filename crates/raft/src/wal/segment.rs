@@ -54,7 +54,7 @@ impl Header {
         Some(Header {
             number: head.get(8..16)?.try_into().ok().map(u64::from_le_bytes)?,
             wal: head.get(16..24)?.try_into().ok().map(u64::from_le_bytes)?,
-            boot: Some(Boot(boot)).filter(|_| boot != 0),
+            boot: (boot != 0).then_some(Boot(boot)),
             sync: if head[40] == Sync::Always as u8 { Sync::Always } else { Sync::Background },
         })
     }

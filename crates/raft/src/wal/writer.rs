@@ -82,7 +82,7 @@ pub(in crate::wal) struct Writer {
     heads: BTreeMap<Key, Head>,
     note: Option<Vec<u8>>,
     /// Outcomes that the owner is to tell, once it holds no lock.
-    told: SmallVec<[Told; 4]>,
+    told: SmallVec<Told, 4>,
     /// Told when the disk has it.
     waiting: Vec<Done>,
     /// Earlier segments that the disk may not have whole.
@@ -389,7 +389,7 @@ impl Writer {
     }
 
     /// The outcomes that are known. In a log that has failed, those are all.
-    pub fn take_told(&mut self) -> SmallVec<[Told; 4]> {
+    pub fn take_told(&mut self) -> SmallVec<Told, 4> {
         if let Some(why) = &self.failed {
             let all = self.waiting.drain(..).chain(self.held.drain(..).flat_map(|held| held.done));
             self.told.extend(all.map(|done| (done, Err(io::Error::other(why.clone())))));

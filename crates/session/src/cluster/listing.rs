@@ -90,7 +90,7 @@ fn shards(view: &View, naming: Naming, reply: &mut Reply<'_>) {
     let mut masters = masters(view);
     // As in Redis, a failed master stands in its successor's entry. go-redis would go on calling one that has an entry of its own.
     let successor = |master: &Master<'_>| {
-        let id = Some(master.endpoint.id).filter(|_| !master.endpoint.answers && master.ranges.is_empty())?;
+        let id = (!master.endpoint.answers && master.ranges.is_empty()).then_some(master.endpoint.id)?;
         let (shard, _) =
             view.topology.shards.iter().min_by_key(|(_, shard)| (shard.home != id, !shard.votes(id)))?;
         view.listed(*shard).filter(|node| !view.unreachable.contains(node))

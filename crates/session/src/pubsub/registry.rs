@@ -130,7 +130,7 @@ impl Registry {
         let topics = topics(kind, name, port);
         let (names, port) = (self.names(kind), usize::from(port.replica));
         let mut stripe = names.stripe(name).write();
-        let subscribers = stripe.entry_ref(name).or_default();
+        let subscribers = stripe.entry(name.into()).or_default();
         if !subscribers.ids.insert(id) {
             return 0;
         }

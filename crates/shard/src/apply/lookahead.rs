@@ -92,7 +92,7 @@ impl<'a> Lookahead<'a> {
     fn look(&mut self, keyspace: &Keyspace) {
         self.taken = 0;
         self.parsed.reserve(AHEAD);
-        let mut places = SmallVec::<[_; AHEAD]>::new();
+        let mut places = SmallVec::<_, AHEAD>::new();
         while self.parsed.len() < AHEAD {
             let Some((_, (permit, selection), unit)) = self.units.next_whole() else {
                 let Some(units) = self.later.next() else { break };

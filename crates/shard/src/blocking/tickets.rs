@@ -262,7 +262,7 @@ impl Tickets {
     /// Keeps the tickets known to whoever leads, for ever. `has_queues`: whether all nodes know
     /// [sessions](crate::forwarding::queue_update).
     pub async fn follow_leaders(&self, has_queues: impl Fn() -> bool) {
-        for count in 0.. {
+        for count in 0..u64::MAX {
             while self.state.lock().tickets.is_empty() {
                 self.news.notified().await;
             }

@@ -312,7 +312,7 @@ impl Waiters {
         let mut queues = self.queues.lock();
         waiter.arrival.store(self.arrivals.fetch_add(1, Relaxed) + 1, Relaxed);
         for key in &waiter.awaited.keys {
-            let of_key = queues.entry_ref(&**key).or_default();
+            let of_key = queues.entry(key[..].into()).or_default();
             if of_key.entry(waiter.awaited.queue.clone()).or_default().insert(key, waiter) {
                 self.filter.enter(self.hasher.hash_one(&**key));
                 self.count.fetch_add(1, Relaxed);

@@ -35,7 +35,7 @@ impl KeyHash {
     }
 }
 
-type Keys = SmallVec<[KeyHash; 2]>;
+type Keys = SmallVec<KeyHash, 2>;
 
 /// The writes that one proposer has taken, until each is applied or refused.
 #[derive(Debug, Default)]
@@ -57,7 +57,7 @@ pub struct WriteGuard {
 impl PendingWrites {
     /// Notes a piece by its units; without them, for every key.
     pub fn note(self: &Arc<Self>, units: Option<&[u8]>) -> WriteGuard {
-        let is_wanted = self.to_note.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(1)).is_ok();
+        let is_wanted = self.to_note.try_update(Relaxed, Relaxed, |left| left.checked_sub(1)).is_ok();
         let keys = units.filter(|_| is_wanted).and_then(keys_of);
         match &keys {
             Some(keys) => {

@@ -201,7 +201,7 @@ impl<'a> Batch<'a> {
                 .collect();
         }
         let needs = |slots: &Slots| {
-            let listed: SmallVec<_> = slots.iter().take(MAX_LISTED_SLOTS + 1).collect();
+            let listed: SmallVec<_, _> = slots.iter().take(MAX_LISTED_SLOTS + 1).collect();
             if listed.len() > MAX_LISTED_SLOTS { Needs::Everything } else { Needs::Slots(listed) }
         };
         self.slots.iter().map(|(number, slots)| (*number, needs(slots))).collect()

@@ -170,7 +170,7 @@ impl Draft {
     /// Starts fetching what the first few dozen of these keys will touch, here and beneath.
     pub fn prefetch<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) {
         let beneath = &**self.beneath();
-        let mut places = SmallVec::<[_; FETCHED_AT_ONCE]>::new();
+        let mut places = SmallVec::<_, FETCHED_AT_ONCE>::new();
         for key in keys.take(FETCHED_AT_ONCE) {
             let slot = slot_of(key);
             beneath.prefetch_slot(slot);

@@ -29,7 +29,7 @@ const USUAL_TALLY: usize = 128;
 #[derive(Clone)]
 pub struct Job {
     /// One, unless it is a transaction.
-    pub requests: SmallVec<[(&'static Command, OwnedArgs); 1]>,
+    pub requests: SmallVec<(&'static Command, OwnedArgs), 1>,
     /// Of a transaction: keys, and the state they must have.
     pub watched: Option<Vec<(Box<[u8]>, KeyVersion)>>,
     /// Where keys are divided into slots: that of those which it names.
@@ -122,7 +122,7 @@ impl Job {
     }
 
     /// Its requests.
-    pub fn resolved(&self) -> SmallVec<[(&'static Command, Args<'_>); 1]> {
+    pub fn resolved(&self) -> SmallVec<(&'static Command, Args<'_>), 1> {
         self.requests.iter().map(|(command, args)| (*command, args.as_args())).collect()
     }
 

@@ -8,7 +8,7 @@ use crate::client::server_error::ServerError;
 use crate::client::target::Address;
 
 fn value(server: &OwnedFrame, name: &str) -> Option<String> {
-    let pair = elements(server).chunks_exact(2).find(|pair| bytes(&pair[0]) == name.as_bytes())?;
+    let pair = elements(server).as_chunks::<2>().0.iter().find(|pair| bytes(&pair[0]) == name.as_bytes())?;
     Some(printable(bytes(&pair[1])))
 }
 

@@ -53,7 +53,7 @@ impl Settings {
         let words = Vec::from_iter(["CONFIG", "GET"].into_iter().chain(Setting::ALL.map(Setting::name)));
         let mut settings = Self::default();
         let Ok(reply) = node.attempt(&words) else { return settings };
-        for pair in elements(&reply).chunks_exact(2) {
+        for pair in elements(&reply).as_chunks::<2>().0 {
             let value = printable(bytes(&pair[1]));
             match Setting::ALL.into_iter().find(|setting| setting.name().as_bytes() == bytes(&pair[0])) {
                 Some(Setting::OutputLimit) => settings.set(Setting::OutputLimit, &class_of_replicas(&value)),
@@ -98,6 +98,6 @@ impl Settings {
 
 fn class_of_replicas(limits: &str) -> String {
     let words = Vec::from_iter(limits.split(' '));
-    let class = words.chunks_exact(4).find(|class| matches!(class[0], "slave" | "replica"));
+    let class = words.as_chunks::<4>().0.iter().find(|class| matches!(class[0], "slave" | "replica"));
     class.map(|class| class[1..].join(" ")).unwrap_or_default()
 }

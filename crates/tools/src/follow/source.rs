@@ -9,7 +9,6 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use redis_protocol::resp2::types::OwnedFrame;
-use slotcast_wire::slot::SLOTS;
 
 use crate::client::connection::Connection;
 use crate::client::failure::Failure;
@@ -19,6 +18,7 @@ use crate::client::sentinel;
 use crate::client::server_error::{ErrorKind, ServerError};
 use crate::client::target::{Address, Target};
 use crate::follow::history::History;
+use crate::follow::shards::ALL_SLOTS;
 
 /// The longest wait for a server that is asked who the master is; another one may know too.
 const ASK_PATIENCE: Duration = Duration::from_secs(5);
@@ -132,7 +132,7 @@ impl Source {
                 Err(Failure::Passing(why)) => return Err(why),
             }
         }
-        let whole = Master::new(vec![0..=SLOTS as u16 - 1], self.login.address.clone());
+        let whole = Master::new(vec![ALL_SLOTS], self.login.address.clone());
         let address = match (self.locate(&whole), announced) {
             // An import can be resumed in the middle of a failover.
             (Err(Failure::Passing(why)), Some(address)) if login_remedy(why.kind).is_empty() => address,
@@ -409,6 +409,8 @@ fn masters_of(map: &SlotMap) -> Vec<Master> {
 
 #[cfg(test)]
 mod tests {
+    use slotcast_wire::slot::SLOTS;
+
     use super::*;
 
     fn names(port_of: impl Fn(u16) -> u16) -> Vec<String> {

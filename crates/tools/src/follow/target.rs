@@ -296,7 +296,7 @@ impl Importer {
             reply => reply?,
         };
         let text = |word| printable(bytes(word));
-        Ok(elements(&reply).chunks_exact(2).map(|pair| (text(&pair[0]), text(&pair[1]))).collect())
+        Ok(elements(&reply).as_chunks::<2>().0.iter().map(|pair| (text(&pair[0]), text(&pair[1]))).collect())
     }
 
     /// A node closes the connection of a request that is too long, which would look like a failover.
@@ -353,7 +353,7 @@ fn number<T: TryFrom<i64>>(reply: &OwnedFrame) -> Option<T> {
 
 fn read_status(reply: &OwnedFrame) -> Option<Status> {
     let value = |name: &str| {
-        Some(&elements(reply).chunks_exact(2).find(|pair| bytes(&pair[0]) == name.as_bytes())?[1])
+        Some(&elements(reply).as_chunks::<2>().0.iter().find(|pair| bytes(&pair[0]) == name.as_bytes())?[1])
     };
     let state = match bytes(value("state")?) {
         b"none" => State::None,

@@ -307,7 +307,7 @@ impl<L: Line> Teller<L> {
     fn found(&mut self, replies: &[Frame]) -> (Audit, Vec<Vec<u8>>) {
         let mut audit = Audit::default();
         let mut journals = Vec::new();
-        for (account, replies) in replies.chunks_exact(3).enumerate() {
+        for (account, replies) in replies.as_chunks::<3>().0.iter().enumerate() {
             let journal = replies[1].as_bytes();
             audit.balances[account] = integer(&replies[0]);
             audit.lengths[account] = journal.map_or(integer(&replies[1]) as usize, <[u8]>::len);

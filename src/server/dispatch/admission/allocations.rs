@@ -34,7 +34,7 @@ use crate::server::memory::fit::Fit;
 /// A write and its database.
 type Write<'a> = (&'a Keyspace, Resolved<'a>);
 /// The hashes of keys, each with the items that a request adds to it.
-type Items = SmallVec<[(u64, u64); 2]>;
+type Items = SmallVec<(u64, u64), 2>;
 
 const WAIT: Refusal = Refusal::Passing(Obstacle::Room);
 
@@ -75,8 +75,7 @@ impl Allocations {
         }
         let database = |at| databases.and_then(|all| all.get(at).copied()).unwrap_or(shard.keyspace.number);
         let writes = requests.iter().enumerate().filter(|(_, (command, _))| command.is_write());
-        let writes: SmallVec<[_; 2]> =
-            writes.map(|(at, request)| (keyspace(database(at)), *request)).collect();
+        let writes: SmallVec<_, 2> = writes.map(|(at, request)| (keyspace(database(at)), *request)).collect();
         self.allocate(turn, shard.id, &writes, shard.stamp.for_read(turn.now))
     }
 

@@ -29,7 +29,7 @@ const MOST_COMPRESSION: u64 = 88;
 #[derive(Default)]
 pub struct Intake {
     /// The room that each shard had when the batch first wrote to it.
-    rooms: SmallVec<[(GroupId, u64); 3]>,
+    rooms: SmallVec<(GroupId, u64), 3>,
     /// The bytes of the requests.
     bytes: u64,
     /// What the requests may take beyond their own bytes.

@@ -82,7 +82,7 @@ pub struct Gather<'a, 'd> {
     jobs: &'a mut ScriptJobs,
     rules: BatchRules<'a>,
     run: Run,
-    pieces: SmallVec<[Draft; 1]>,
+    pieces: SmallVec<Draft, 1>,
     /// One shard has all of the databases that it may use.
     is_whole: bool,
     /// The request at hand in the connection's input; of a transaction, all of it so far.

@@ -25,7 +25,7 @@ use crate::server::dispatch::turn::Turn;
 /// The leases that one turn has relied on.
 #[derive(Default)]
 pub struct Leases {
-    leased: SmallVec<[Leased; 2]>,
+    leased: SmallVec<Leased, 2>,
 }
 
 struct Leased {

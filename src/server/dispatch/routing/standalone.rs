@@ -58,7 +58,7 @@ pub(crate) fn can_follow(replica: &Shard, follower: &Group) -> bool {
 /// The replica or stand-in that has taken each shard's requests in this turn. The turn's later requests go the same way.
 #[derive(Default)]
 pub struct Holders<'a> {
-    chosen: SmallVec<[&'a Arc<Shard>; 2]>,
+    chosen: SmallVec<&'a Arc<Shard>, 2>,
 }
 
 impl<'a> Holders<'a> {

@@ -9,7 +9,7 @@ pub const INLINE_LEVELS: usize = 8;
 /// The position of a node in each container around it, from the root down.
 ///
 /// Edit in descending order of locations: then no edit moves a node that is still to be edited.
-pub type Location = SmallVec<[usize; INLINE_LEVELS]>;
+pub type Location = SmallVec<usize, INLINE_LEVELS>;
 
 /// A node, and where it is.
 #[derive(Clone, Debug)]
@@ -21,11 +21,11 @@ pub struct Match<'d> {
 }
 
 /// Matches in the order of a reply. A node can occur twice (`$[0,0]`), and inside another match (`$..*`).
-pub type Matches<'d> = SmallVec<[Match<'d>; 1]>;
+pub type Matches<'d> = SmallVec<Match<'d>, 1>;
 
 /// The locations of the matches, ascending and each once.
-pub fn distinct_locations(matches: Matches<'_>) -> SmallVec<[Location; 1]> {
-    let mut locations: SmallVec<[Location; 1]> = matches.into_iter().map(|found| found.location).collect();
+pub fn distinct_locations(matches: Matches<'_>) -> SmallVec<Location, 1> {
+    let mut locations: SmallVec<Location, 1> = matches.into_iter().map(|found| found.location).collect();
     locations.sort_unstable();
     locations.dedup();
     locations

@@ -95,7 +95,7 @@ impl<'a> Path<'a> {
 
     /// Its matches without their locations.
     #[inline]
-    pub fn nodes<'d>(&self, root: Node<'d>) -> Result<SmallVec<[Node<'d>; 1]>, PathError> {
+    pub fn nodes<'d>(&self, root: Node<'d>) -> Result<SmallVec<Node<'d>, 1>, PathError> {
         self.nodes_after(root, &mut 0)
     }
 
@@ -105,7 +105,7 @@ impl<'a> Path<'a> {
         &self,
         root: Node<'d>,
         steps: &mut usize,
-    ) -> Result<SmallVec<[Node<'d>; 1]>, PathError> {
+    ) -> Result<SmallVec<Node<'d>, 1>, PathError> {
         let mut nodes = SmallVec::new();
         let child = |node, selector| plain_child(node, selector).map(|(_, child)| child);
         if !self.is_plain() {
@@ -148,7 +148,7 @@ fn find<'d>(selectors: &[Selector<'_>], root: Node<'d>) -> Result<Matches<'d>, P
     if !selectors.iter().all(Selector::is_plain) {
         let mut matches = Matches::new();
         evaluate(selectors, root, &mut |node, at| {
-            matches.push(Match { node, location: Location::from_slice(at) })
+            matches.push(Match { node, location: Location::from(at) })
         })?;
         return Ok(matches);
     }
@@ -158,7 +158,7 @@ fn find<'d>(selectors: &[Selector<'_>], root: Node<'d>) -> Result<Matches<'d>, P
         found.node = child;
         found.location.push(position);
     }
-    Ok(Matches::from_buf([found]))
+    Ok(Matches::from([found]))
 }
 
 #[cfg(test)]

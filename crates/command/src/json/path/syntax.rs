@@ -9,7 +9,7 @@ use crate::json::path::matches::INLINE_LEVELS;
 use crate::json::path::pattern::Pattern;
 
 /// Each selector applies to the nodes that the one before it has selected.
-pub(super) type Selectors<'a> = SmallVec<[Selector<'a>; INLINE_LEVELS]>;
+pub(super) type Selectors<'a> = SmallVec<Selector<'a>, INLINE_LEVELS>;
 
 #[derive(Debug)]
 pub(super) enum Selector<'a> {

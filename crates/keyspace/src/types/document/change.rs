@@ -56,7 +56,7 @@ pub fn change_flat(
     change: &Change,
 ) -> bool {
     // Of each container on the way: where it begins, its kind and the length of its body.
-    let mut parents = SmallVec::<[(usize, Kind, usize); 8]>::new();
+    let mut parents = SmallVec::<(usize, Kind, usize), 8>::new();
     let (mut siblings, mut end) = (Entries(bytes).starting_at(position), bytes.len());
     for position in below {
         let start = end - siblings.0.len();

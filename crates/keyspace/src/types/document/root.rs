@@ -22,7 +22,7 @@ use crate::types::document::rope::Rope;
 /// Bytes behind a small document's entry: its nodes and its text's bytes, 16 bits each. A byte prints as six at most.
 const TRAILER: usize = 4;
 
-type Location = SmallVec<[usize; 8]>;
+type Location = SmallVec<usize, 8>;
 
 /// A JSON value. The default has no nodes, not even a root, and stands for a key that is absent.
 #[derive(Clone, Debug)]
@@ -191,7 +191,7 @@ impl Document {
     }
 
     fn change_child(&mut self, parent: &[usize], position: usize, change: &Change) {
-        let mut location = Location::from_slice(parent);
+        let mut location = Location::from(parent);
         location.push(position);
         self.change(&location, change);
     }

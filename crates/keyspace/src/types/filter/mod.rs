@@ -30,7 +30,7 @@ pub struct Filter(Box<Chain>);
 
 #[derive(Clone, Debug, Default)]
 struct Chain {
-    layers: SmallVec<[Layer; 1]>,
+    layers: SmallVec<Layer, 1>,
     growth: Growth,
     /// Of the layers' bits.
     memory: usize,
@@ -40,7 +40,7 @@ impl Filter {
     /// A filter with these numbers and no bit set, if they are valid and within the limits.
     pub fn new(head: &Head) -> Result<Self, Invalid> {
         let growth = head.check()?;
-        let layers: SmallVec<_> = head.layers.iter().copied().map(Layer::new).collect();
+        let layers: SmallVec<_, _> = head.layers.iter().copied().map(Layer::new).collect();
         Ok(Self(Box::new(Chain { memory: layers.iter().map(Layer::memory).sum(), layers, growth })))
     }
 
@@ -178,7 +178,7 @@ impl Collection for Filter {
         if from == 0 && self.0.layers.spilled() {
             let mut layers = std::mem::take(&mut self.0.layers).into_vec();
             relocate_vec(&mut layers, is_loose);
-            self.0.layers = SmallVec::from_vec(layers);
+            self.0.layers = layers.into();
         }
         for layer in self.0.layers.iter_mut().skip(from).take(LAYERS_AT_ONCE) {
             layer.relocate(is_loose);

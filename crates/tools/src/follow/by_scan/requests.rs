@@ -5,12 +5,11 @@ use slotcast_keyspace::rdb::content::Content;
 use slotcast_keyspace::rdb::dialect::Dialect;
 use slotcast_keyspace::rdb::payload::dump_in;
 use slotcast_wire::args::OwnedArgs;
-use slotcast_wire::slot::SLOTS;
 
 use crate::client::failure::Failure;
 use crate::follow::rewrite::Rewriter;
 use crate::follow::rewrite::value::WHOLE_BYTES;
-use crate::follow::shards::Shards;
+use crate::follow::shards::{ALL_SLOTS, Shards};
 
 /// The one request for a value that is small enough for any `proto-max-bulk-len`.
 pub fn restore_request(
@@ -33,7 +32,7 @@ pub fn in_slices(
     dialect: Dialect,
     mut send: impl FnMut(&[u8]) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
-    let (rewriter, mut failure) = (Rewriter::new(Shards::one(), &[0..=SLOTS as u16 - 1], dialect), None);
+    let (rewriter, mut failure) = (Rewriter::new(Shards::one(), &[ALL_SLOTS], dialect), None);
     let sent = rewriter.content(0, name, deadline, content, &mut |_, _, requests| {
         failure = send(requests).err();
         failure.as_ref().map_or(Ok(()), |_| Err("it is not sent on".into()))

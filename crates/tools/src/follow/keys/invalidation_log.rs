@@ -27,7 +27,8 @@ impl Head {
         node.attempt(&[&b"EXISTS"[..], &key[LOG_PREFIX.len()..]])?;
         let reply = node.attempt(&[&b"XINFO"[..], b"STREAM", key, b"FULL"])?;
         let value = |name: &str| {
-            let pair = elements(&reply).chunks_exact(2).find(|pair| bytes(&pair[0]) == name.as_bytes());
+            let pair =
+                elements(&reply).as_chunks::<2>().0.iter().find(|pair| bytes(&pair[0]) == name.as_bytes());
             pair.map(|pair| printable(bytes(&pair[1]))).ok_or_else(unknown)
         };
         let history = value("position")?.rsplit_once(':').ok_or_else(unknown)?.0.to_owned();

@@ -93,7 +93,7 @@ pub fn check_slots(master: &mut Server, findings: &mut Findings) {
     // Redis 8.4 and Valkey 9 also move whole slots, each in its own way.
     let tasks = ask("INFO").and_then(|report| number(&report, "cluster_slot_migration_active_tasks"));
     let is_running = |job: &OwnedFrame| {
-        let state = elements(job).chunks_exact(2).find(|pair| bytes(&pair[0]) == b"state");
+        let state = elements(job).as_chunks::<2>().0.iter().find(|pair| bytes(&pair[0]) == b"state");
         state.is_some_and(|pair| !matches!(bytes(&pair[1]), b"success" | b"failed" | b"cancelled"))
     };
     let has_jobs = ask("GETSLOTMIGRATIONS").is_some_and(|jobs| elements(&jobs).iter().any(is_running));

@@ -25,8 +25,14 @@ impl Lag {
     /// The master's stream was at least so long at that time.
     pub fn saw(&mut self, offset: u64, at: Instant) {
         if self.marks.len() == MAX_MARKS {
-            self.marks =
-                self.marks.make_contiguous().chunks_exact(2).map(|pair| (pair[1].0, pair[0].1)).collect();
+            self.marks = self
+                .marks
+                .make_contiguous()
+                .as_chunks::<2>()
+                .0
+                .iter()
+                .map(|pair| (pair[1].0, pair[0].1))
+                .collect();
         }
         if self.marks.back().is_none_or(|(last, _)| *last < offset) {
             self.marks.push_back((offset, at));

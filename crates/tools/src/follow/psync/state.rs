@@ -175,7 +175,7 @@ pub struct Permit<'a>(&'a Permits);
 
 impl Permits {
     pub fn try_take(&self) -> Option<Permit<'_>> {
-        self.0.fetch_update(Relaxed, Relaxed, |free| free.checked_sub(1)).ok().map(|_| Permit(self))
+        self.0.try_update(Relaxed, Relaxed, |free| free.checked_sub(1)).ok().map(|_| Permit(self))
     }
 }
 

@@ -56,7 +56,7 @@ fn entry(line: &[u8]) -> Option<(Vec<u8>, u8, i64)> {
     };
     let words: Vec<&[u8]> = request.args(&line).iter().collect();
     let value = |name: &[u8]| {
-        words.chunks_exact(2).find(|pair| pair[0].eq_ignore_ascii_case(name)).map(|pair| pair[1])
+        words.as_chunks::<2>().0.iter().find(|pair| pair[0].eq_ignore_ascii_case(name)).map(|pair| pair[1])
     };
     let name = value(b"file").filter(|name| !name.is_empty() && !name.contains(&b'/'))?;
     let [kind @ (b'b' | b'i' | b'h')] = value(b"type")? else { return None };

@@ -29,7 +29,7 @@ pub async fn audit(case: Case) -> Vec<i64> {
             _ => None,
         };
         let field = |name: &str| {
-            let mut pairs = elements(info.as_ref()?).chunks_exact(2);
+            let mut pairs = elements(info.as_ref()?).as_chunks::<2>().0.iter();
             integer(&pairs.find(|pair| pair[0].as_bytes() == Some(name.as_bytes()))?[1])
         };
         figures.extend(["entries-added", "groups"].map(|name| field(name).unwrap_or(0)));
