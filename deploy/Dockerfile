@@ -1,11 +1,13 @@
 # From the repository's root: docker build --file deploy/Dockerfile --tag slotcast:0.8.0 .
 # With --build-arg PGO=no it builds without profile guidance: sooner, but a slower server.
 
-FROM rust:1.95-bookworm AS build
+FROM rust:1.100-bookworm AS build
 ARG PGO=yes
+# For scripts/pgo; Debian's Python is too old.
+COPY --from=python:3.15-bookworm /usr/local /usr/local
 # The tools of scripts/pgo. Should one of them not install, scripts/build-server says so and builds without a profile.
 RUN case "$PGO" in \
-        yes) apt-get update && apt-get install --yes --no-install-recommends openssl python3; \
+        yes) apt-get update && apt-get install --yes --no-install-recommends openssl; \
             rustup component add llvm-tools || true ;; \
         no) ;; \
         *) echo "PGO must be yes or no" >&2; exit 1 ;; \

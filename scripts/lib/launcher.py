@@ -1,9 +1,7 @@
 """Starts the servers of tests and benchmarks: slotcast of any release, Redis and Valkey. `clusters` joins them.
 
-Signals go only to processes that were started here. The short test uses this, so it needs only Python 3.9, on Linux or macOS.
+Signals go only to processes that were started here. The short test uses this, so it needs no package, on Linux or macOS.
 """
-
-from __future__ import annotations
 
 import itertools
 import os
@@ -13,13 +11,12 @@ import subprocess
 import tempfile
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any, Self
 
 from loopback import HOST, new_port
 from resp import Connection, fields
 from waiting import PATIENCE_S, wait_until
 
-P = TypeVar("P", bound="Process")
 NUMBERS = itertools.count(1)
 
 
@@ -45,7 +42,7 @@ class Process:
             self.close()
             raise
 
-    def __enter__(self: P) -> P:  # noqa: PYI019 (Python 3.9 has no Self)
+    def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -110,7 +107,7 @@ class Process:
         self.process.wait(timeout)
 
     def pause(self) -> None:
-        """Returns once all its threads stand still, which is some time after the signal. On macOS this takes Python 3.13."""
+        """Returns once all its threads stand still, which is some time after the signal."""
         self.process.send_signal(signal.SIGSTOP)
         if self.is_running():
             os.waitid(os.P_PID, self.process.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)

@@ -1,7 +1,5 @@
 """A TCP proxy that a test can make fail. A subclass overrides `pass_requests` or `pass_replies` to hold, change or lose bytes."""
 
-from __future__ import annotations
-
 import itertools
 import socket
 import threading

@@ -9,7 +9,6 @@ import sys
 import tempfile
 from contextlib import ExitStack
 from pathlib import Path
-from typing import TypeVar
 
 import certificates
 from benchmarks.driver import repeating
@@ -23,8 +22,6 @@ from benchmarks.targets import SHARD_PER_NODE, Nodes, Single, Target, ask, is_sa
 from launcher import terminate_all
 from loopback import new_port
 from resp import Connection, encode
-
-T = TypeVar("T", bound=Target)
 
 CORES = sorted(os.sched_getaffinity(0))
 KEYS = 100_000
@@ -48,7 +45,7 @@ DOCUMENT_REQUESTS = [
 ]
 
 
-def in_training(stack: ExitStack, target: T) -> T:
+def in_training[T: Target](stack: ExitStack, target: T) -> T:
     """The target's servers are stopped gracefully when the stack closes, since each writes its counts when it exits."""
     stack.callback(terminate_all, target.servers)
     target.load_cores = CORES

@@ -1,9 +1,7 @@
 """Lets scripts/cluster inspect and end a cluster when no built program can, as after `cargo clean`.
 
-crates/tools/src/cli/trial/node.rs describes the files. Needs only Python 3.9, on Linux or macOS.
+crates/tools/src/cli/trial/node.rs describes the files. Needs only Python's standard library, on Linux or macOS.
 """
-
-from __future__ import annotations
 
 import os
 import shutil

@@ -1,21 +1,17 @@
 """Waits for a condition, so that no test has to guess how long something takes."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
-from typing import TypeVar
 
 from resp import ReplyError
 
-T = TypeVar("T")
 PATIENCE_S = 60
 # What asking a server raises while it starts, or while its reply still lacks a field.
 NOT_YET = (OSError, ReplyError, ValueError, KeyError)
 
 
-def wait_until(what: str, condition: Callable[[], T], timeout: float = PATIENCE_S, *, pause: float = 0.05,
-               tolerated: tuple[type[Exception], ...] = NOT_YET) -> T:
+def wait_until[T](what: str, condition: Callable[[], T], timeout: float = PATIENCE_S, *, pause: float = 0.05,
+                  tolerated: tuple[type[Exception], ...] = NOT_YET) -> T:
     """Returns the condition's first true value, or raises TimeoutError. A `tolerated` exception counts as false."""
     deadline = time.monotonic() + timeout
     last = ""

@@ -39,7 +39,6 @@ class Fixture:
 
     def open(self):
         with tarfile.open(FIXTURES / f"{self.name}.tar.xz") as archive:
-            archive.extraction_filter = getattr(tarfile, "data_filter", None)  # Python has it since 3.11.4.
             archive.extractall(self.nodes.folder)
         self.start()
         self.read_back()

@@ -32,7 +32,7 @@ class Server(launcher.Server):
     def __init__(self, kind: str, *arguments: Any, **options: Any) -> None:
         super().__init__(binary(kind), *arguments, **options)
 
-    def masters(self) -> list["Server"]:
+    def masters(self) -> list[Server]:
         return [self]
 
 
@@ -44,7 +44,7 @@ class Redis(Server):
         usual = ["--save", "", "--repl-diskless-sync-delay", 0, "--repl-backlog-size", "64mb", "--enable-debug-command", "yes"]
         super().__init__(kind, [*usual, *(["--masterauth", password] if password else []), *flags], password=password)
 
-    def new_replica(self) -> "Redis":
+    def new_replica(self) -> Redis:
         replica = Redis(self.kind, *self.flags, "--replicaof", HOST, self.port, password=self.password)
         wait("the replica is in sync", replica.is_in_sync)
         return replica

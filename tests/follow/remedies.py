@@ -5,16 +5,13 @@ import shlex
 import subprocess
 import tempfile
 from pathlib import Path
-from typing import TypeVar
 
 from clusters import is_up, seed_flags
 from contents import assert_same
 from harness import PATIENCE_S, Server, Side, caught_up, follow, new_port, wait
 
-S = TypeVar("S", bound=Side)
 
-
-def filled(side: S) -> S:
+def filled[S: Side](side: S) -> S:
     """Gives it keys in every shard."""
     for n in range(16):
         side.call("RPUSH", f"list:{n}", "a", n)

@@ -45,7 +45,7 @@ class Execution:
                     self.last = []
                     await asyncio.wait_for(self.check(step.text), STEP_TIMEOUT_S)
                 doing = "ending the caches"
-        except asyncio.TimeoutError:
+        except TimeoutError:
             return f"{doing}\n    not within {STEP_TIMEOUT_S} s; last got {json.dumps(self.last)}"
         except (AssertionError, OSError, ReplyError) as error:
             return f"{doing}\n    {error}"

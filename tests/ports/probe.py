@@ -14,7 +14,7 @@ class Frame(NamedTuple):
     def plain(self) -> Any:
         return [part.plain() for part in self.value] if isinstance(self.value, list) else self.value
 
-    def pairs(self) -> dict[str, "Frame"]:
+    def pairs(self) -> dict[str, Frame]:
         return {name.value: value for name, value in zip(self.value[::2], self.value[1::2])}
 
     def __repr__(self) -> str:

@@ -46,7 +46,7 @@ def test_a_package_names_missing_tools_and_builds_without(tmp_path: Path) -> Non
     refused = checkout.shell("scripts/pgo")
     assert refused.returncode == 1 and "llvm-profdata" in refused.stderr and not checkout.calls("builds"), refused
     (checkout.programs / "python3").unlink()
-    expect_fallback("Python 3.10 or later is missing")
+    expect_fallback("Python 3.15 or later is missing")
 
 
 def test_a_failed_training_gives_no_package(tmp_path: Path) -> None:

@@ -25,10 +25,20 @@ class Functions(Case):
         cached(self.key)
         self.assertEqual((cache.stats().loads, cached.__name__), (2, "pair"))
 
+    def test_an_annotation_may_name_a_class_that_is_defined_later(self):
+        @self.cache().cached(self.key)
+        def price(number: int) -> Price:
+            return Price(number)
+
+        class Price(int):
+            pass
+
+        self.assertEqual(price(7), 7)
+
     def test_different_arguments_have_different_keys(self):
         cached = self.cache().cached()(pair)
         values = [1, 1.0, True, "1", b"1", Decimal(1), [1], (1,), {1}, {1: 1}, {"1": 1}, [(1, 1)], None, "None", ["a,b"], ["a", "b"]]
-        values += [200, HTTPStatus.OK, datetime.time(1), datetime.time(1, tzinfo=datetime.timezone.utc)]
+        values += [frozendict({1: 1}), 200, HTTPStatus.OK, datetime.time(1), datetime.time(1, tzinfo=datetime.UTC)]
         self.assertEqual(len({*map(cached.key, values)}), len(values))
 
     def test_another_process_has_the_same_keys(self):

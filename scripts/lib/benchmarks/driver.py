@@ -11,7 +11,6 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
 from dataclasses import dataclass, field, replace
 from pathlib import Path
-from typing import TypeVar
 
 from benchmarks.generator import Load, fill, generate
 from benchmarks.report import Goal, Row, Sample, say, speed_row
@@ -21,13 +20,11 @@ from benchmarks.targets import EVERYWHERE, QUIET_CORES, Target
 # A run that the other deployments disturb so often counts all the same; its row then notes the foreign load.
 MOST_RUNS = 3
 
-T = TypeVar("T")
-U = TypeVar("U")
 Rows = Iterator[Row]
 
 
-def drive(setup: Setup, cases: Mapping[str, T], start: Callable[[ExitStack, Setup], U],
-          measure: Callable[[Setup, str, T, U], Row | Iterable[Row]]) -> Rows:
+def drive[T, U](setup: Setup, cases: Mapping[str, T], start: Callable[[ExitStack, Setup], U],
+                measure: Callable[[Setup, str, T, U], Row | Iterable[Row]]) -> Rows:
     """Measures the wanted cases on the servers that `start` returns. If none is wanted, nothing is started."""
     if wanted := setup.wanted(cases):
         with ExitStack() as stack:
@@ -37,13 +34,13 @@ def drive(setup: Setup, cases: Mapping[str, T], start: Callable[[ExitStack, Setu
                 yield from [rows] if isinstance(rows, Row) else rows
 
 
-def drive_apart(setup: Setup, cases: Mapping[str, T], measure: Callable[[Setup, str, T, ExitStack], Row | Iterable[Row]]) -> Rows:
+def drive_apart[T](setup: Setup, cases: Mapping[str, T], measure: Callable[[Setup, str, T, ExitStack], Row | Iterable[Row]]) -> Rows:
     """For cases that each start their own servers, on the stack that they are given."""
     for name, case in cases.items():
         yield from drive(setup, {name: case}, lambda stack, _: stack, measure)
 
 
-def take_turns(rounds: int, sides: Iterable[T], run: Callable[[T, int], U], rotates: bool = True) -> dict[T, list[U]]:
+def take_turns[T, U](rounds: int, sides: Iterable[T], run: Callable[[T, int], U], rotates: bool = True) -> dict[T, list[U]]:
     """Calls `run` with each side and each round's number, from 1. If it `rotates`, every round begins one side later."""
     results: dict[T, list[U]] = {side: [] for side in sides}
     order = deque(results)

@@ -6,14 +6,11 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cache
 from pathlib import Path
-from typing import TypeVar
 
 from benchmarks.delay import Delay
 from clusters import ROOT, TARGET
 from conda_servers import REDIS_8, VALKEY_9, install_server
 from valkey import find_valkey
-
-T = TypeVar("T")
 
 
 @cache
@@ -59,7 +56,7 @@ class Setup:
             case = " ".join(parts + ["-".join(parts[:count]) for count in range(2, len(parts) + 1)])
         return not self.words or any(word in (case.lower() if " " in word else case.lower().split()) for word in self.words)
 
-    def wanted(self, cases: Mapping[str, T]) -> dict[str, T]:
+    def wanted[T](self, cases: Mapping[str, T]) -> dict[str, T]:
         return {name: case for name, case in cases.items() if self.wants(name)}
 
     @property

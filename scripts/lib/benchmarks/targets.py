@@ -110,7 +110,7 @@ class Target:
     def pids(self) -> list[int]:
         return [server.process.pid for server in self.servers]
 
-    def at(self, port: int) -> "Target":
+    def at(self, port: int) -> Target:
         """The same processes, for a load that sends everything to this port."""
         target = Target(self.name, [port], self.servers)
         target.load_cores = self.load_cores

@@ -4,17 +4,16 @@ import asyncio
 import inspect
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any, Self
 
 from ._base import BaseCache
 from ._errors import NearCacheError, describe
-from ._functions import Cached, P, check_name, key_function, wrap
+from ._functions import Cached, check_name, key_function, wrap
 from ._pools import AsyncPool
 from ._results import Read
-from ._steps import Call, Command, Send, Signal, Step, Steps, T, clock
+from ._steps import Call, Command, Send, Signal, Step, Steps, clock
 
-U = TypeVar("U")
-Pending = Coroutine[Any, Any, T]
+type Pending[T] = Coroutine[Any, Any, T]
 
 
 class AsyncNearCache(BaseCache):
@@ -67,7 +66,7 @@ class AsyncNearCache(BaseCache):
         """Sends commands that change `keys` (None: any key) at most once and without a fence. Returns their RESP2 replies."""
         return self._begin(self._writes_here().execute, commands, keys)
 
-    def cached(
+    def cached[**P, T](
         self, name: str | None = None, *, key: Callable[..., str] | None = None, ttl: float | None = None, stale_for: float | None = None
     ) -> Callable[[Callable[P, Awaitable[T]]], Cached[P, Pending[T]]]:
         """Like `NearCache.cached`, for an async function."""
@@ -91,7 +90,7 @@ class AsyncNearCache(BaseCache):
             await self._pool().close()
             await asyncio.to_thread(self._engine.join_threads)
 
-    async def __aenter__(self: T) -> T:
+    async def __aenter__(self) -> Self:
         return self
 
     async def __aexit__(self, *_: object) -> None:
@@ -117,7 +116,7 @@ class AsyncNearCache(BaseCache):
                 for steps in self._tasks.pop(loop, {}).values():
                     steps.close()
 
-    def _begin(self, body: Callable[..., Steps[T]], *arguments: Any) -> Pending[T]:
+    def _begin[T](self, body: Callable[..., Steps[T]], *arguments: Any) -> Pending[T]:
         try:
             loop = asyncio.get_running_loop()
         except RuntimeError:
@@ -130,7 +129,7 @@ class AsyncNearCache(BaseCache):
             steps.close()
             raise
 
-    def _begin_task(self, loop: asyncio.AbstractEventLoop, steps: Steps[T]) -> Pending[T]:
+    def _begin_task[T](self, loop: asyncio.AbstractEventLoop, steps: Steps[T]) -> Pending[T]:
         try:
             first = next(steps)
         except StopIteration as end:
@@ -145,10 +144,10 @@ class AsyncNearCache(BaseCache):
         tasks[task] = steps
         return outcome(task)
 
-    async def _begin_in_loop(self, body: Callable[..., Steps[T]], *arguments: Any) -> T:
+    async def _begin_in_loop[T](self, body: Callable[..., Steps[T]], *arguments: Any) -> T:
         return await self._begin(body, *arguments)
 
-    async def _run(self, steps: Steps[T], step: Step) -> T:
+    async def _run[T](self, steps: Steps[T], step: Step) -> T:
         if inspect.getgeneratorstate(steps) == inspect.GEN_CLOSED:
             # The call was interrupted, and has given up its turn.
             raise asyncio.CancelledError
@@ -198,14 +197,14 @@ def without_keys(error: NearCacheError) -> NearCacheError:
     return stand_in
 
 
-def mapped(body: Callable[..., Steps[T]], convert: Callable[[T], U]) -> Callable[..., Steps[U]]:
+def mapped[T, U](body: Callable[..., Steps[T]], convert: Callable[[T], U]) -> Callable[..., Steps[U]]:
     def converted(*arguments: Any) -> Steps[U]:
         return convert((yield from body(*arguments)))
 
     return converted
 
 
-async def ready(value: T) -> T:
+async def ready[T](value: T) -> T:
     return value
 
 
@@ -213,7 +212,7 @@ async def failed(error: Exception) -> Any:
     raise error
 
 
-async def outcome(task: asyncio.Task[T]) -> T:
+async def outcome[T](task: asyncio.Task[T]) -> T:
     """Unlike `asyncio.shield`, this leaves a failure that nobody waits for to the event loop's exception handler."""
     await asyncio.wait([task])
     if not task.cancelled() and isinstance(error := task.exception(), NearCacheError):

@@ -19,7 +19,7 @@ from ._operation import Operation
 from ._options import FOREVER, Options
 from ._requests import KEYS_PER_REQUEST, Requests, checked
 from ._results import Read
-from ._steps import Signal, Steps, T, Wait, clock
+from ._steps import Signal, Steps, Wait, clock
 from ._stream import Stream, groups
 from ._turns import Turn, Turns
 
@@ -49,7 +49,7 @@ class Engine:
         self._is_server_checked = False
         self._warned = NEVER
 
-    def run(self, body: Callable[..., Steps[T]], *arguments: Any, fails_fast: bool = False) -> Steps[T]:
+    def run[T](self, body: Callable[..., Steps[T]], *arguments: Any, fails_fast: bool = False) -> Steps[T]:
         """Gives `body` an operation, and releases what that holds, however it ends."""
         operation = Operation(fails_fast)
         try:

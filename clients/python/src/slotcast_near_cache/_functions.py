@@ -5,24 +5,22 @@ import enum
 import functools
 import hashlib
 import inspect
+from annotationlib import Format
 from collections.abc import Callable
 from decimal import Decimal
-from typing import Any, ParamSpec, Protocol, TypeVar
+from typing import Any, Protocol
 from uuid import UUID
-
-P = ParamSpec("P")
-R_co = TypeVar("R_co", covariant=True)
 
 # Their repr holds their type and their whole value. That of a subclass need not.
 PLAIN_TYPES = {type(None), bool, int, float, str, bytes, Decimal, UUID, datetime.date, datetime.timedelta}
 
 
-class Cached(Protocol[P, R_co]):
+class Cached[**P, R](Protocol):
     """A function whose results are cached."""
 
-    def __call__(self, *args: P.args, **kwargs: P.kwargs) -> R_co: ...
+    def __call__(self, *args: P.args, **kwargs: P.kwargs) -> R: ...
 
-    def __get__(self, instance: object, owner: type | None = None) -> "Cached[..., R_co]": ...
+    def __get__(self, instance: object, owner: type | None = None) -> Cached[..., R]: ...
 
     def key(self, *args: P.args, **kwargs: P.kwargs) -> str:
         """The key of this call, to pass to `delete` or `set`."""
@@ -35,7 +33,8 @@ def key_function(function: Callable[..., Any], name: str | None, key: Callable[.
         if not inspect.isfunction(function) or "<" in function.__qualname__:
             raise TypeError(f"other functions may have the name of {function!r}: give cached() a name or a key")
         name = f"{function.__module__}.{function.__qualname__}"
-    signature = inspect.signature(function)
+    # An annotation may name a class that is defined later, or imported only for the type checker.
+    signature = inspect.signature(function, annotation_format=Format.FORWARDREF)
 
     def key_of(*args: Any, **kwargs: Any) -> str:
         call = signature.bind(*args, **kwargs)
@@ -55,7 +54,7 @@ def canonical(value: Any) -> str:
         parts = [canonical(value.name or value.value)]
     elif kind in (list, tuple):
         parts = [canonical(item) for item in value]
-    elif kind is dict:
+    elif kind in (dict, frozendict):
         # A function can see the order of a dict, so that is part of the key.
         parts = [canonical(item) for item in value.items()]
     elif kind in (set, frozenset):

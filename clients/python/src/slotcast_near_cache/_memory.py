@@ -61,7 +61,7 @@ class Entry:
     is_hit_queued: bool = False
     has_heard_expiry: bool = False
     # If the key does not exist: the entry that has expired, for stale serving.
-    expired: "Entry | None" = None
+    expired: Entry | None = None
 
     def includes(self, log: Log, index: int) -> bool:
         return log is self.log and index <= self.index

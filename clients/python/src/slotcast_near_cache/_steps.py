@@ -6,9 +6,8 @@ from collections.abc import Callable, Generator, Sequence
 from contextlib import suppress
 from contextvars import ContextVar
 from functools import partial
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
-T = TypeVar("T")
 Command = Sequence[str | bytes | int | float]
 
 # Linux's monotonic clock stands still during a suspend, after which old entries would look fresh.
@@ -76,4 +75,4 @@ class Call(NamedTuple):
 
 
 Step = Send | Wait | Call
-Steps = Generator[Step, Any, T]
+type Steps[T] = Generator[Step, Any, T]

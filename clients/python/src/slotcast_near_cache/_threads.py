@@ -3,13 +3,13 @@
 import inspect
 import time
 from collections.abc import Callable, Iterable, Mapping
-from typing import Any
+from typing import Any, Self
 
 from ._base import BaseCache
-from ._functions import Cached, P, check_name, key_function, wrap
+from ._functions import Cached, check_name, key_function, wrap
 from ._pools import Pool
 from ._results import Read
-from ._steps import Call, Command, Send, Step, Steps, T, clock
+from ._steps import Call, Command, Send, Step, Steps, clock
 
 
 class NearCache(BaseCache):
@@ -53,7 +53,7 @@ class NearCache(BaseCache):
         """Sends commands that change `keys` (None: any key) at most once and without a fence. Returns their RESP2 replies."""
         return self._run(self._writes_here().execute, commands, keys)
 
-    def cached(
+    def cached[**P, T](
         self, name: str | None = None, *, key: Callable[..., str] | None = None, ttl: float | None = None, stale_for: float | None = None
     ) -> Callable[[Callable[P, T]], Cached[P, T]]:
         """Decorates a function, which becomes the loader of a key made from its name and arguments, or by `key` from the arguments."""
@@ -79,7 +79,7 @@ class NearCache(BaseCache):
             self._pool.close()
             self._engine.join_threads()
 
-    def __enter__(self: T) -> T:
+    def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -89,14 +89,14 @@ class NearCache(BaseCache):
         super()._start()
         self._pool = Pool(self._nodes, self._engine.patience)
 
-    def _run(self, body: Callable[..., Steps[T]], *arguments: Any, fails_fast: bool = False) -> T:
+    def _run[T](self, body: Callable[..., Steps[T]], *arguments: Any, fails_fast: bool = False) -> T:
         steps = self._engine.run(body, *arguments, fails_fast=fails_fast)
         try:
             return self._carry_out(steps)
         finally:
             steps.close()
 
-    def _carry_out(self, steps: Steps[T]) -> T:
+    def _carry_out[T](self, steps: Steps[T]) -> T:
         try:
             step = next(steps)
             while True:

@@ -31,8 +31,8 @@ class Turn:
     fenced: dict[str, Write] = field(default_factory=dict)
     is_due: Signal = field(default_factory=Signal)
     is_started: bool = False
-    successors: dict[str, "Turn"] = field(default_factory=dict)
-    predecessors: list["Turn"] = field(default_factory=list)
+    successors: dict[str, Turn] = field(default_factory=dict)
+    predecessors: list[Turn] = field(default_factory=list)
     # The call of the oldest write that it stands for.
     oldest_call: float | None = None
     write_is_over: Signal = field(default_factory=Signal)

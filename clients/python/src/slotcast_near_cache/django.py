@@ -9,7 +9,7 @@ import logging
 import os
 import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import Any, ParamSpec
+from typing import Any
 
 from asgiref.sync import async_to_sync, sync_to_async
 from django.conf import ENVIRONMENT_VARIABLE, settings
@@ -28,7 +28,6 @@ from ._threads import NearCache
 
 __all__ = ["SlotcastCache"]
 
-P = ParamSpec("P")
 
 # The sum is returned as text, because Lua would round a number above 2^53.
 INCREMENT_EXISTING = """
@@ -59,7 +58,7 @@ def setting(name: str, default: Any) -> Any:
     return getattr(settings, name, default) if settings.configured or os.environ.get(ENVIRONMENT_VARIABLE) else default
 
 
-def ignorable(method: Callable[P, Any]) -> Callable[P, Any]:
+def ignorable[**P](method: Callable[P, Any]) -> Callable[P, Any]:
     """With IGNORE_EXCEPTIONS, the method returns None for an error of the cluster."""
 
     @functools.wraps(method)

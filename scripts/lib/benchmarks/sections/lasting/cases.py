@@ -39,7 +39,7 @@ class Deployment:
         return f"{self.program}, {self.variant}" if self.variant else self.program
 
     @property
-    def earlier(self) -> "Deployment":
+    def earlier(self) -> Deployment:
         """The same settings on the binary that --earlier names."""
         return replace(self, program="earlier")
 

@@ -34,7 +34,7 @@ class Scale:
     minute_s: float
 
     @staticmethod
-    def of(setup: Setup) -> "Scale":
+    def of(setup: Setup) -> Scale:
         return Scale(max(1, 1024 * setup.keys // 1_000_000), 20 * setup.seconds)
 
 
