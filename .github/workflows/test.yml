@@ -48,7 +48,7 @@ jobs:
     timeout-minutes: 120
     # The scripts install what they need only as root on Debian. Tests create namespaces, and orphaned nodes need an init to reap them.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --init
     steps:
       - uses: actions/checkout@v5
@@ -59,11 +59,15 @@ jobs:
         run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - uses: actions/setup-node@v5
         with:
-          node-version: 20
+          node-version: 26
       - uses: mamba-org/setup-micromamba@v2
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
+      - name: Install Python and GCC, of which Debian's are too old
+        run: |
+          micromamba create -q -y -p /opt/tools -c conda-forge python=3.15 gcc=16
+          echo /opt/tools/bin >> "$GITHUB_PATH"
       - run: scripts/test --install
       - run: ${{ matrix.command }}
       - if: failure()

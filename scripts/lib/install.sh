@@ -11,15 +11,10 @@ install() {
     command -v openssl >/dev/null || missing+=(openssl)
     command -v redis-cli >/dev/null || missing+=(redis-tools)
     command -v redis-server >/dev/null || missing+=(redis-server)
-    command -v node >/dev/null || missing+=(nodejs)
-    command -v npm >/dev/null || missing+=(npm)
     command -v faketime >/dev/null || missing+=(faketime) # wrong clocks
     command -v chromium >/dev/null || missing+=(chromium)
-    command -v javac >/dev/null || missing+=(default-jdk-headless)
-    command -v mvn >/dev/null || missing+=(maven)
     PATH=$PATH:/usr/sbin command -v haproxy >/dev/null || missing+=(haproxy)
     PATH=$PATH:/usr/sbin command -v ip >/dev/null || missing+=(iproute2)
-    python3 -c 'import ensurepip, venv' 2>/dev/null || missing+=(python3 python3-venv)
     if ((${#missing[@]})); then
         if [ "$(id -u)" != 0 ] || ! command -v apt-get >/dev/null; then
             echo "missing: ${missing[*]}; install them, or run this as root on Debian"
@@ -30,13 +25,26 @@ install() {
     cargo fmt --version >/dev/null 2>&1 && cargo clippy --version >/dev/null 2>&1 || rustup component add rustfmt clippy || return 1
     command -v promtool >/dev/null || unpack_promtool || return 1
     has_nextest || install_nextest || return 1
-    go -C tests/clients/table/go list -m >/dev/null 2>&1 || install_go # also if it is too old for that module
+    install_languages
 }
 
-# Debian's Go is older than the Go clients require.
-install_go() {
-    command -v micromamba >/dev/null || { echo "missing: Go 1.26 or later; install it, or micromamba"; return 1; }
-    micromamba create -q -y -p "$TOOLS/conda-go" -c conda-forge 'go-nocgo>=1.26'
+# Debian's are too old. Go itself fetches the release that a go.mod requires.
+install_languages() {
+    local missing=()
+    [ "$(major_version node)" -ge 26 ] || missing+=('nodejs>=26')
+    [ "$(major_version javac)" -ge 25 ] || missing+=('openjdk>=25')
+    command -v mvn >/dev/null || missing+=(maven)
+    go -C tests/clients/table/go list -m >/dev/null 2>&1 || missing+=(go-nocgo)
+    ((${#missing[@]})) || return 0
+    command -v micromamba >/dev/null || { echo "missing: ${missing[*]}; install them, or micromamba"; return 1; }
+    local verb=create
+    [ ! -d "$TOOLS/languages" ] || verb=install
+    micromamba "$verb" -q -y -p "$TOOLS/languages" -c conda-forge "${missing[@]}"
+}
+
+# major_version PROGRAM: prints 0 if it is missing.
+major_version() {
+    [[ $("$1" --version 2>/dev/null) =~ [0-9]+ ]] && echo "${BASH_REMATCH[0]}" || echo 0
 }
 
 # Installing Debian's package would start a Prometheus, so only the tool is taken out of it. Later releases package it by itself.

@@ -6,7 +6,7 @@
   <parent>
     <groupId>org.springframework.boot</groupId>
     <artifactId>spring-boot-starter-parent</artifactId>
-    <version>4.2.0</version>
+    <version>4.2.1</version>
     <relativePath/>
   </parent>
 
@@ -15,10 +15,10 @@
   <version>0</version>
 
   <properties>
-    <java.version>17</java.version>
+    <java.version>25</java.version>
     <lettuce.version>7.9.0.RELEASE</lettuce.version>
     <jedis.version>8.0.2</jedis.version>
-    <redisson.version>4.8.0</redisson.version>
+    <redisson.version>4.9.0</redisson.version>
   </properties>
 
   <dependencies>
