@@ -88,7 +88,7 @@ test("jobs come again on schedule, and duplicates don't", async () => {
     await queue.pause();
     await queue.add("once", {}, { jobId: "same" });
     await queue.add("once", {}, { jobId: "same" });
-    assert.equal((await queue.getJobs(["paused"])).filter((job) => job.id === "same").length, 1);
+    assert.equal((await queue.getJobs(["waiting"])).filter((job) => job.id === "same").length, 1);
     await queue.obliterate({ force: true });
     assert.equal((await queue.getJobs()).length, 0);
   });
