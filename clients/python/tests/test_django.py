@@ -133,6 +133,14 @@ class Backend(BackendCase):
         calls = [cache.aget("a"), cache.aget("b", 2), cache.aget_many("ab"), cache.ahas_key("b"), cache.aget_or_set("a", 3)]
         self.assertEqual(list(map(without_waiting, calls)), [[1], 2, {"a": [1]}, False, [1]])
 
+    def test_aget_or_set_stores_through_the_aadd_of_a_subclass(self):
+        class Doubling(SlotcastCache):
+            async def aadd(self, key, value, *args, **kwargs):
+                return await super().aadd(key, 2 * value, *args, **kwargs)
+
+        cache = Doubling(url(self.port), {"KEY_PREFIX": self.key})
+        self.assertEqual([asyncio.run(cache.aget_or_set("a", 1)), asyncio.run(cache.aget_or_set("b", lambda: 2))], [2, 4])
+
     def test_without_entries_every_read_goes_to_the_cluster(self):
         writer = self.backend()
         reader = self.backend(max_entries=0)

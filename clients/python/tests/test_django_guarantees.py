@@ -113,7 +113,8 @@ class Outages(BackendCase):
 
     def test_the_settings_of_django_redis_apply_and_log_no_key(self):
         names = {"DJANGO_REDIS_IGNORE_EXCEPTIONS": True, "DJANGO_REDIS_LOG_IGNORED_EXCEPTIONS": True, "DJANGO_REDIS_LOGGER": "site"}
-        self.entered(mock.patch("slotcast_near_cache.django.settings", type("Settings", (), {"configured": True, **names})))
+        # mock.patch would look at Django's own settings, which are not configured here.
+        self.entered(mock.patch.dict("slotcast_near_cache.django.__dict__", settings=type("Settings", (), {"configured": True, **names})))
         cache = self.backend(IGNORE_EXCEPTIONS=True)
         self.other.rpush(cache.make_key("a"), 1)
         self.assertRaises(RefusedError, self.backend().get, "a")

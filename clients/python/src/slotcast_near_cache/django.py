@@ -247,7 +247,7 @@ class SlotcastCache(BaseCache):
         waits = {"sleep": sleep, "blocking": blocking, "blocking_timeout": blocking_timeout}
         return StoreLock(self._store, self.make_key(key, version), timeout=timeout, thread_local=thread_local, **waits)
 
-    # Django's own async methods go to a thread even for a hit, make one call per key, and increment by a read and a write.
+    # Django's own async methods go to a thread even for a hit. Those of 5.2 also make one call per key, and increment by a read and a write.
 
     async def aget(self, key: Any, default: Any = None, version: int | None = None) -> Any:
         name = self.make_and_validate_key(key, version)
@@ -262,11 +262,13 @@ class SlotcastCache(BaseCache):
         return (await self._read([name]))[name] is not None
 
     async def aget_or_set(self, key: Any, default: Any, timeout: float | None = DEFAULT_TIMEOUT, version: int | None = None) -> Any:
-        if not self._is_load(default, timeout) or self._overrides("aadd"):
-            return await super().aget_or_set(key, default, timeout, version)
         value = await self.aget(key, self._missing_key, version=version)
         if value is not self._missing_key:
             return value
+        if not self._is_load(default, timeout) or self._overrides("aadd"):
+            value = default() if callable(default) else default
+            await self.aadd(key, value, timeout=timeout, version=version)
+            return await self.aget(key, value, version=version)
 
         async def in_the_loop() -> Any:
             return default()
