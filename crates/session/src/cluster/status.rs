@@ -13,7 +13,7 @@ use crate::context::Context;
 /// The figures of CLUSTER INFO.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Status {
-    /// Whether all slots are served, or as many as `cluster-require-full-coverage` asks for.
+    /// Whether this node is a member, and all slots are served, or as many as `cluster-require-full-coverage` asks for.
     pub is_ok: bool,
     /// Slots that belong to a shard.
     pub assigned: usize,
@@ -46,8 +46,10 @@ impl Status {
         let owning =
             view.topology.shards.keys().filter(|shard| !view.topology.slots.ranges_of(**shard).is_empty());
         let masters: BTreeSet<NodeId> = owning.filter_map(|shard| view.listed(*shard)).collect();
+        let is_covered = served == SLOTS || served > 0 && context.may_lack_shards(view) && has_started();
         Self {
-            is_ok: served == SLOTS || served > 0 && context.may_lack_shards(view) && has_started(),
+            // A joining node passes through the topologies from before it came.
+            is_ok: is_covered && view.topology.nodes.contains_key(&view.me),
             assigned: view.topology.slots.assigned(),
             served,
             nodes: view.topology.nodes.len().max(1),

@@ -15,6 +15,7 @@
 //! @lost 1                      this node's copy of shard 1 knows no leader
 //! @down 7002                   node 7002 doesn't answer
 //! @outside                     the node belongs to no cluster yet
+//! @joining                     the node is a new one, and has yet to read the entry that lets it in
 //! @put 1 key                   shard 1 has this key here
 //! @differs why                 as there: for tests/golden/differential only
 //! ```
@@ -194,6 +195,7 @@ impl golden::Runner for Runner {
             ["@outside"] => self.change_view(|view| {
                 (view.topology, view.observed) = (Topology::default().into(), BTreeMap::new());
             }),
+            ["@joining"] => self.change_view(|view| view.me = id(7004)),
             ["@differs", _, ..] => {}
             ["@put", shard, key] => self.put(GroupId(number(shard).into()), key),
             _ => panic!("unknown directive: {directive}"),
