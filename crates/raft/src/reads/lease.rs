@@ -38,6 +38,8 @@ struct Span {
 const NONE: u64 = 0;
 /// In the same word as the lease's end, so that no renewal can overtake it.
 const NEVER_AGAIN: u64 = 1;
+/// The last of so many parts of a lease is left to the reads that have begun: 22 ms by default.
+const PARTS: u64 = 16;
 
 impl Default for Lease {
     fn default() -> Lease {
@@ -60,6 +62,18 @@ impl Lease {
             return !self.is_revoked();
         }
         self.lasts(now)
+    }
+
+    /// Whether reads may begin under it: it is valid, and leaves them the time to finish.
+    #[inline]
+    pub fn admits_reads(&self, now: Instant) -> bool {
+        #[cfg(feature = "broken")]
+        if slotcast_base::broken::breaks(slotcast_base::broken::Rule::ReadWithoutLease) {
+            return !self.is_revoked();
+        }
+        let until = self.span.until.load(Ordering::Acquire);
+        let length = until.saturating_sub(self.span.since.load(Ordering::Acquire));
+        self.nanos(now) < until - length / PARTS && self.since(now).is_some()
     }
 
     /// Whether it has not ended: for the group itself, which no rule broken on purpose concerns.
@@ -237,6 +251,19 @@ mod tests {
         assert!(!lease.is_valid(now + Duration::from_millis(9)));
         lease.revoke();
         assert!(!lease.is_valid(now));
+    }
+
+    #[test]
+    fn no_read_begins_just_before_a_lease_ends() {
+        let now = Instant::now() + SECOND;
+        let at = |ms| now + Duration::from_millis(ms);
+        let lease = Lease::new(now - SECOND);
+        assert!(!lease.admits_reads(now));
+        lease.extend(Backing::new(now, Duration::from_millis(400), RIGHT));
+        assert!(lease.admits_reads(at(330)));
+        assert!(!lease.admits_reads(at(340)) && lease.is_valid(at(359)));
+        lease.revoke();
+        assert!(!lease.admits_reads(now));
     }
 
     #[test]

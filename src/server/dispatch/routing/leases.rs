@@ -5,7 +5,8 @@
 //! were current (Raft thesis §6.4.1). A lease can end in two ways:
 //!
 //! - It is *revoked* when the leadership is handed over. That is checked after each read, which is then routed again.
-//! - It expires while the process stands still. That is checked once per turn, and the connection is then closed.
+//! - It expires while the process stands still. That is checked once per turn, and the connection is then closed. No turn
+//!   begins just before the end, so followers that are slow to renew it close no connection.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -56,7 +57,8 @@ impl Leases {
             return Ok(());
         }
         let proposer = shard.lend_proposer();
-        let lease = proposer.as_deref().map(Proposer::lease).filter(|lease| lease.is_valid(Instant::now()));
+        let lease =
+            proposer.as_deref().map(Proposer::lease).filter(|lease| lease.admits_reads(Instant::now()));
         let Some(until) = lease.and_then(Lease::until) else {
             return Err(Refusal::Passing(Obstacle::Lease(shard.clone())));
         };
