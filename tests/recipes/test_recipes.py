@@ -58,6 +58,8 @@ def check(outcomes, applications, claim, step):
 
 def lose_other_nodes(cluster, sites, outcomes):
     """Takes Django through the loss of two nodes that have not been killed yet."""
+    # It has been dead for as long as all applications took to restart.
+    cluster.may_have_replaced_a_node = len(cluster.scenario.nodes) > 3
     cluster.start(VICTIM)
     cluster.wait_healthy()
     master = cluster.named_master(VICTIM)

@@ -20,7 +20,7 @@ class OnSlotcast(Deployment):
     def __init__(self, scenario, folder):
         super().__init__(scenario, folder)
         self.proxies = {}
-        self.was_partitioned = False
+        self.may_have_replaced_a_node = False
 
     def form(self):
         ports = dict(zip(self.scenario.nodes, sorted(new_port() for _ in self.scenario.nodes)))
@@ -56,7 +56,7 @@ class OnSlotcast(Deployment):
         wait_until("the partition is noticed", lambda: "fail" in self.cluster[OPPOSITE - 1].call("CLUSTER", "NODES"), PATIENCE_S)
 
     def heal(self):
-        self.was_partitioned = True
+        self.may_have_replaced_a_node = True
         for proxy in self.proxies.values():
             proxy.blocked = ()
 
@@ -71,7 +71,7 @@ class OnSlotcast(Deployment):
     def is_healthy(self):
         """Every node says so, sees each shard led by its preferred node, and names a master."""
         preferred = [server.port for server in self.cluster[: self.scenario.shards]]
-        if self.was_partitioned:  # After `cluster-replace-after`, other nodes are the preferred ones.
+        if self.may_have_replaced_a_node:  # After `cluster-replace-after`, other nodes are the preferred ones.
             preferred = leaders_at(self.cluster[0])
         are_healthy = all(leaders_at(server) == preferred and is_healthy(server) for server in self.cluster)
         return are_healthy and all(map(self.named_master, self.scenario.nodes))
