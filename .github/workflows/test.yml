@@ -60,13 +60,17 @@ jobs:
       - uses: actions/setup-node@v5
         with:
           node-version: 26
+      - uses: actions/setup-go@v6
+        with:
+          go-version-file: tests/clients/table/go/go.mod
+          cache: false
       - uses: mamba-org/setup-micromamba@v2
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
-      - name: Install Python and GCC, of which Debian's are too old
+      - name: Install Python, GCC and Java, of which Debian's are too old
         run: |
-          micromamba create -q -y -p /opt/tools -c conda-forge python=3.15 gcc=16
+          micromamba create -q -y -p /opt/tools -c conda-forge python=3.15 gcc=16 openjdk=25 maven
           echo /opt/tools/bin >> "$GITHUB_PATH"
       - run: scripts/test --install
       - run: ${{ matrix.command }}

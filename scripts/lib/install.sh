@@ -25,21 +25,17 @@ install() {
     cargo fmt --version >/dev/null 2>&1 && cargo clippy --version >/dev/null 2>&1 || rustup component add rustfmt clippy || return 1
     command -v promtool >/dev/null || unpack_promtool || return 1
     has_nextest || install_nextest || return 1
-    install_languages
+    has_languages
 }
 
-# Debian's are too old. Go itself fetches the release that a go.mod requires.
-install_languages() {
+# Debian's are too old, so these are not installed.
+has_languages() {
     local missing=()
-    [ "$(major_version node)" -ge 26 ] || missing+=('nodejs>=26')
-    [ "$(major_version javac)" -ge 25 ] || missing+=('openjdk>=25')
-    command -v mvn >/dev/null || missing+=(maven)
-    go -C tests/clients/table/go list -m >/dev/null 2>&1 || missing+=(go-nocgo)
-    ((${#missing[@]})) || return 0
-    command -v micromamba >/dev/null || { echo "missing: ${missing[*]}; install them, or micromamba"; return 1; }
-    local verb=create
-    [ ! -d "$TOOLS/languages" ] || verb=install
-    micromamba "$verb" -q -y -p "$TOOLS/languages" -c conda-forge "${missing[@]}"
+    [ "$(major_version node)" -ge 26 ] || missing+=("Node 26")
+    [ "$(major_version javac)" -ge 25 ] || missing+=("Java 25")
+    command -v mvn >/dev/null || missing+=(Maven)
+    go -C tests/clients/table/go list -m >/dev/null 2>&1 || missing+=("Go 1.27")
+    ((${#missing[@]} == 0)) || { printf 'missing: %s\n' "${missing[@]}"; return 1; }
 }
 
 # major_version PROGRAM: prints 0 if it is missing.

@@ -6,7 +6,7 @@
 //!
 //! - It is *revoked* when the leadership is handed over. That is checked after each read, which is then routed again.
 //! - It expires while the process stands still. That is checked once per turn, and the connection is then closed. No turn
-//!   begins just before the end, so followers that are slow to renew it close no connection.
+//!   begins just before the end, so a short turn is not caught by followers that are slow to renew it.
 
 use std::sync::Arc;
 use std::time::Duration;
