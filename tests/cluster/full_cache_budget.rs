@@ -8,10 +8,11 @@ use crate::full_cache::{ONE_SHARD, leader, tag_led_by};
 use crate::full_cache_cases::limit;
 use crate::full_cache_client::{Cache, MB, VALUE, at_last, named};
 use crate::nodes::{Cluster, Connection, NODES, ask};
-use crate::standalone::{OFFSET, start};
+use crate::standalone::{OFFSET, planned};
 
 /// The length of values where many bytes are wanted.
 const LARGE: usize = 16_000;
+const LRU: [&str; 2] = ["--maxmemory-policy", "allkeys-lru"];
 
 /// Fills nodes to 80 %, lets the cluster grow until it has so many nodes and shards, and misses no key.
 fn grows_without_evicting(name: &str, nodes: usize, grow: fn(&mut Cluster), grown: (usize, usize)) {
@@ -83,10 +84,39 @@ fn without_eviction_one_hash_tag_may_fill_a_node_and_then_all_shards_refuse() {
     assert_eq!(cache.count(&keys), keys.len());
 }
 
-/// Three nodes with these limits, in megabytes.
-fn differing(name: &str, policy: &str, limits: [usize; NODES]) -> Cluster {
-    let own = limits.map(|megabytes| vec!["--maxmemory".to_owned(), (megabytes * MB).to_string()]);
-    Cluster::start_differing(name, &["--maxmemory-policy", policy], &own)
+/// Three nodes with these limits, in megabytes, whose leaders know the smallest.
+///
+/// The limits are flags, because a node that is still starting would take over another's CONFIG SET.
+fn differing(name: &str, flags: &[&str], limits: [usize; NODES]) -> Cluster {
+    let mut cluster = planned(NODES, name, flags);
+    for (n, megabytes) in limits.into_iter().enumerate() {
+        cluster.run_with(n, &["--maxmemory", &(megabytes * MB).to_string()]);
+    }
+    cluster.serves();
+    cluster.is_led_at_home();
+    let smallest = limits.into_iter().filter(|megabytes| *megabytes > 0).min().unwrap();
+    leaders_know_limit(&cluster, smallest * MB);
+    cluster
+}
+
+/// Waits until the leaders of up to three shards refuse a Bloom filter that exceeds this limit. A node tells its limit a moment after it
+/// begins to serve. Until then the filter is taken.
+fn leaders_know_limit(cluster: &Cluster, bytes: usize) {
+    let mut cache = Cache::at(&cluster.ports);
+    // This takes 4 % more than the limit. At 1/16 more, a starting node would defer its limit.
+    let capacity = (bytes * 3 / 4).to_string();
+    // One in each third of the slots.
+    for key in ["b", "c", "a"] {
+        at_last(|| {
+            let reply = cache.each("BF.RESERVE", &[key.to_owned()], &["0.01", &capacity]).remove(0);
+            if reply.as_error().is_some_and(|error| error.starts_with("OOM ")) {
+                return Ok(());
+            }
+            cluster.ask(&["DEL", key]);
+            cluster.has_equal_copies();
+            Err(format!("a filter of more than {bytes} bytes gets {reply}"))
+        });
+    }
 }
 
 /// No node is, or has been, more than a tenth beyond its limit.
@@ -99,7 +129,7 @@ fn assert_within(cache: &mut Cache, limits: [usize; NODES]) {
 
 /// The smallest limit is the second node's.
 fn evicts_for_the_smallest(name: &str, limits: [usize; NODES]) {
-    let cluster = differing(name, "allkeys-lru", limits);
+    let cluster = differing(name, &LRU, limits);
     let (mut cache, smallest) = (Cache::at(&cluster.ports), limits[1] * MB);
     cache.maxmemory = smallest;
     // All shards, and then only one that another node leads.
@@ -126,12 +156,9 @@ fn nodes_without_a_limit_evict_for_one_that_has_one() {
 
 #[test]
 fn a_leader_evicts_for_its_followers_from_every_database() {
-    let flags = [ONE_SHARD, ["--maxmemory", "8mb"], ["--maxmemory-policy", "allkeys-lru"]];
-    let cluster = start("full-databases", flags.as_flattened());
+    let cluster = differing("full-databases", [ONE_SHARD, LRU].as_flattened(), [64, 8, 8]);
     let mut cache = Cache::at(&cluster.ports);
-    let leader = cluster.ports[leader(&mut cache)];
-    assert_eq!(ask(leader, &["CONFIG", "SET", "maxmemory", "64mb"]).unwrap(), "+OK");
-    let mut client = Connection::open(leader + OFFSET);
+    let mut client = Connection::open(cluster.ports[0] + OFFSET);
     for database in [1, 2] {
         assert_eq!(client.ask(&format!("SELECT {database}")), "+OK");
         for key in 0..100 {
@@ -146,7 +173,7 @@ fn a_leader_evicts_for_its_followers_from_every_database() {
 #[test]
 fn without_eviction_a_leader_refuses_what_a_follower_has_no_room_for() {
     for (name, limits) in [("full-refusing", [48, 12, 24]), ("full-refusing-unlimited", [0, 12, 0])] {
-        let cluster = differing(name, "noeviction", limits);
+        let cluster = differing(name, &["--maxmemory-policy", "noeviction"], limits);
         let mut cache = Cache::at(&cluster.ports);
         cache.maxmemory = limits[1] * MB;
         let tag = tag_led_by(&mut cache, cluster.ports[0]);
