@@ -194,8 +194,9 @@ pub async fn save_now(server: &Server) -> Result<(), String> {
     let abandoned = Some(Folder::of(&context.config.startup.dir)).filter(Folder::is_abandoned);
     let saved = apart(move || {
         own_directory(&config).map_err(|error| error.to_string())?;
-        // The file gets no key of an unfinished import.
-        let saved = (!first.import.is_active()).then_some(first.changes());
+        // The file gets no key of an unfinished import. One may begin while the changes are counted, so those come first.
+        let changes = first.changes();
+        let saved = (!first.import.is_active()).then_some(changes);
         chores::measure(Chore::Snapshots, || save(&first, &path, now))?;
         // The next start would prefer it.
         abandoned.iter().try_for_each(Folder::remove_abandoned).map(|()| saved)
