@@ -70,8 +70,13 @@ pub async fn compare(caches: &[NearCache], client: &mut Client) -> Result<Closin
 async fn in_step(caches: &[NearCache]) -> Result<(), String> {
     let begun = Instant::now();
     for (number, cache) in caches.iter().enumerate() {
-        while cache.verified().is_none_or(|age| age >= begun.elapsed()) {
-            if begun.elapsed() > CATCH_UP {
+        loop {
+            // Read before the age: otherwise a pause between the two lets an earlier proof pass.
+            let waited = begun.elapsed();
+            if cache.verified().is_some_and(|age| age < waited) {
+                break;
+            }
+            if waited > CATCH_UP {
                 return Err(format!("cache {number} does not catch up: {:?}", cache.stats()));
             }
             sleep(POLL).await;

@@ -13,7 +13,7 @@ mod many;
 mod neighbours;
 mod newest;
 mod outages;
-mod reads;
+pub mod reads;
 mod starting;
 mod stores;
 mod tap;
@@ -27,7 +27,6 @@ use std::time::{Duration, Instant};
 use futures::StreamExt;
 use slotcast_near_cache::cache::{NearCache, Source, Stats};
 use slotcast_near_cache::options::{Login, Options};
-use slotcast_testkit::poll;
 use slotcast_testkit::proxy::{Line, Proxy};
 use slotcast_wire::slot::slot_of;
 
@@ -141,10 +140,7 @@ impl Scene {
     /// The streams have caught up with all that is written by now. Each is vouched for every quarter of a second, for what was
     /// asked a quarter before: two of them may never both be younger than half a second.
     pub async fn in_step(&self) {
-        let begun = Instant::now();
-        let is_recent = |age| age < begun.elapsed() && age < STALENESS * 3 / 4;
-        let is_in_step = async || self.cache.verified().is_some_and(is_recent);
-        poll::eventually(LIMIT, || format!("in step: {:?}", self.cache.stats()), is_in_step).await;
+        reads::in_step_and_recent(&self.cache, STALENESS * 3 / 4).await;
     }
 
     /// Keys to be changed, spread over all.

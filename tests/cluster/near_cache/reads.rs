@@ -25,9 +25,19 @@ pub async fn cache(options: Options) -> NearCache {
     cache
 }
 
+/// Waits until the cache has heard of all that is written by now.
 pub async fn in_step(cache: &NearCache) {
+    in_step_and_recent(cache, Duration::MAX).await;
+}
+
+/// The same, by a proof that is younger than `oldest`.
+pub async fn in_step_and_recent(cache: &NearCache, oldest: Duration) {
     let begun = Instant::now();
-    let is_in_step = async || cache.verified().is_some_and(|age| age < begun.elapsed());
+    let is_in_step = async || {
+        // Read before the age: otherwise a pause between the two lets an earlier proof pass.
+        let waited = begun.elapsed();
+        cache.verified().is_some_and(|age| age < waited.min(oldest))
+    };
     poll::eventually(LIMIT, || format!("in step: {:?}", cache.stats()), is_in_step).await;
 }
 

@@ -9,7 +9,6 @@ use slotcast_near_cache::error::Error;
 use slotcast_near_cache::events::Event;
 use slotcast_near_cache::options::Options;
 use slotcast_testkit::authority::{Authority, directory};
-use slotcast_testkit::poll;
 use slotcast_testkit::ports::ports;
 use slotcast_testkit::proxy::{ANY_PORT, forward, listen, loopback};
 use slotcast_wire::frame::Frame;
@@ -17,6 +16,7 @@ use slotcast_wire::invalidation::read_stamp;
 use tokio::time::{sleep, timeout};
 
 use super::{OFFSET, Plain, leader, planned, start};
+use crate::near_cache::reads::in_step;
 use crate::nodes::{Cluster, LIMIT, ask, is_arranged};
 
 /// One in each of three shards.
@@ -159,13 +159,6 @@ async fn a_node_of_no_shard_serves_caches_through_a_failover_beside_other_databa
     until_hit(&caches[0], "a", "second").await;
     client.says("SWAPDB 0 1", "OK");
     until_hit(&caches[0], "a", "other").await;
-}
-
-/// Waits until the cache has heard of all that is written by now.
-async fn in_step(cache: &NearCache) {
-    let begun = Instant::now();
-    let is_in_step = async || cache.verified().is_some_and(|age| age < begun.elapsed());
-    poll::eventually(LIMIT, || format!("in step: {:?}", cache.stats()), is_in_step).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
