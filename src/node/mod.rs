@@ -239,7 +239,8 @@ fn attach(server: &Arc<Server>, hosted: &Hosted, task: &ClusterTask) {
     spawn_boxed(unknown_shards::watch(server.clone(), cluster.clone()));
     spawn_boxed(serving_watch::watch(server.context.clone(), cluster.clone()));
     spawn(Class::Control, forwarding::send(server.clone(), hosted.clone(), bus.clone()));
-    spawn(Class::Control, recovery::keep(server.clone(), hosted.settling.clone()));
+    let inquiry = recovery::inquiry(server, cluster);
+    spawn(Class::Control, recovery::keep(server.clone(), inquiry, hosted.settling.clone()));
     spawn_boxed(hot_keys::share(server.clone(), bus.clone()));
     spawn_boxed(follow_users(server.context.clone(), cluster.changed(), task.caught_up.clone()));
 }

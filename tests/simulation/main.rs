@@ -10,7 +10,7 @@
 //! `SIMULATION_SEED=n cargo test --test simulation one_seed -- --nocapture` shows seed n, event by event;
 //! `SIMULATION_SEEDS=1000` runs so many; `SIMULATION_FROM=n` from there on. A third as many runs with early [`fills`] come on top, and
 //! as many in which nodes are [`given_up`], and in which a larger cluster fails in [part](partial). Others have any [`scale`],
-//! or a [`coordinator`] that dies.
+//! a [`coordinator`] that dies or loses a link, or a slot that is [`frozen`] when a link breaks.
 //! `SIMULATION_LOG=debug` adds the nodes' logs, and openraft's.
 
 mod absence;
@@ -22,6 +22,7 @@ mod door;
 mod entropy;
 mod faults;
 mod fills;
+mod frozen;
 mod full;
 mod given_up;
 mod invariants;
@@ -46,7 +47,10 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use crate::runs::{Broken, Run, number, run, run_all};
-use crate::setting::{COORDINATOR_SEEDS, FILL_SEEDS, GIVEN_UP_SEEDS, PARTIAL_SEEDS, SCALE_SEEDS};
+use crate::setting::{
+    BROKEN_LINK_SEEDS, COORDINATOR_SEEDS, FILL_SEEDS, FROZEN_SEEDS, GIVEN_UP_SEEDS, PARTIAL_SEEDS,
+    SCALE_SEEDS,
+};
 use crate::trace::Trace;
 use crate::wire::Lie;
 
@@ -132,6 +136,16 @@ fn ten_nodes_lose_a_zone_grow_and_shrink() {
 #[test]
 fn a_dead_coordinators_keys_are_free_within_two_seconds() {
     assert_all_pass(&[1, 2, 3, 4].map(|case| COORDINATOR_SEEDS + case));
+}
+
+#[test]
+fn a_broken_link_between_two_leaders_keeps_no_keys_held() {
+    assert_all_pass(&[1, 2, 3, 4].map(|case| BROKEN_LINK_SEEDS + case));
+}
+
+#[test]
+fn a_broken_link_between_two_leaders_keeps_no_slot_frozen() {
+    assert_all_pass(&[1, 2, 3].map(|case| FROZEN_SEEDS + case));
 }
 
 #[test]

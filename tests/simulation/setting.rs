@@ -32,6 +32,10 @@ pub const PARTIAL_SEEDS: u64 = 3_000_000;
 pub const SCALE_SEEDS: u64 = 4_000_000;
 /// In those behind this one, a transaction's [coordinator dies](crate::coordinator).
 pub const COORDINATOR_SEEDS: u64 = 5_000_000;
+/// Behind this one it lives, and loses a link.
+pub const BROKEN_LINK_SEEDS: u64 = 6_000_000;
+/// Behind this one, a link breaks while a migration's slot is [frozen](crate::frozen).
+pub const FROZEN_SEEDS: u64 = 7_000_000;
 
 /// `cluster-require-full-coverage`.
 pub fn requires_full_coverage(seed: u64) -> bool {

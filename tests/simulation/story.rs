@@ -21,8 +21,8 @@ use crate::invariants::{
 use crate::machines::Durability;
 use crate::near::{KINDS, LATE, Near, follow, keep_using};
 use crate::setting::{
-    COORDINATOR_SEEDS, GIVEN_UP_SEEDS, Layout, PARTIAL_SEEDS, Prelude, SCALE_SEEDS, disk_fault, fills_early,
-    prelude,
+    COORDINATOR_SEEDS, FROZEN_SEEDS, GIVEN_UP_SEEDS, Layout, PARTIAL_SEEDS, Prelude, SCALE_SEEDS, disk_fault,
+    fills_early, prelude,
 };
 use crate::tally::{Tallies, count};
 use crate::trace::Trace;
@@ -30,7 +30,7 @@ use crate::transfers::Transfers;
 use crate::wire::Lie;
 use crate::workload::{CLIENTS, Records, read_loyally, work};
 use crate::world::World;
-use crate::{absence, bad_disks, coordinator, fills, given_up, outage, partial, put_back, scale};
+use crate::{absence, bad_disks, coordinator, fills, frozen, given_up, outage, partial, put_back, scale};
 
 /// How long things go wrong (ms).
 pub const CHAOS: u64 = 5_000;
@@ -85,6 +85,7 @@ fn live(world: &mut World, seed: u64) -> Option<String> {
     recover(world, seed)?;
     match seed {
         _ if fills_early(seed) => fills::tell(world, seed),
+        _ if seed > FROZEN_SEEDS => frozen::tell(world, seed),
         _ if seed > COORDINATOR_SEEDS => coordinator::tell(world, seed),
         _ if seed > SCALE_SEEDS => scale::tell(world, seed),
         _ if seed > PARTIAL_SEEDS => partial::tell(world, seed),

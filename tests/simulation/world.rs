@@ -348,6 +348,15 @@ impl World {
         self.machines.set_clock(node, ahead);
     }
 
+    /// A node that leads a shard or the metadata group.
+    pub fn leader(&self, group: GroupId) -> Option<usize> {
+        let leads = |node: &Node| match group {
+            GroupId::META => node.cluster.inspector().leads_metadata(),
+            shard => node.server.context.leads(shard),
+        };
+        self.nodes.iter().position(|node| node.as_ref().is_some_and(leads))
+    }
+
     /// Makes a node the home of a shard, as CLUSTER FAILOVER does.
     pub fn become_home(&mut self, node: usize, shard: GroupId) {
         self.note(node, &format!("is asked to lead {shard}"));

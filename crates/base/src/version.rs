@@ -298,6 +298,8 @@ pub const LISTENER_TOPICS: u16 = 8;
 pub const MANY_ARGUMENTS: u16 = 8;
 /// Transactions and commands of the standalone port span shards (`Unit::TwoPhase`), and snapshots have their holds.
 pub const TWO_PHASE_COMMIT: u16 = 8;
+/// A node passes on a leader's question for another shard, whose leader that one does not reach.
+pub const INTERMEDIARIES: u16 = 8;
 
 /// For tests of upgrades: the version that a process is to understand at most, as one of an earlier release would.
 const LIMIT: &str = "SLOTCAST_VERSION";

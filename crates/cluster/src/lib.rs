@@ -14,6 +14,7 @@ mod disk_watch;
 pub mod draining;
 mod finding;
 mod founders;
+pub mod inquiry;
 mod leaving;
 pub mod meta;
 mod observer;
@@ -59,7 +60,7 @@ use crate::meta::identity::{LOG_BYTES, NodeIdentity, Site};
 use crate::meta::joining::{Founding, Resolve, enter};
 use crate::meta::location::Location;
 use crate::meta::message::{ClusterId, Phase};
-use crate::meta::proposer::propose;
+use crate::meta::proposer::{propose, reach_leader};
 use crate::meta::revival::revive;
 use crate::meta::service;
 use crate::options::{ClusterOptions, SeedAddress};
@@ -231,6 +232,11 @@ impl Cluster {
     /// Brings a change into the metadata group's log. It may have been overtaken there.
     pub async fn propose(&self, change: &Change) -> Result<(), String> {
         propose(&self.identity, change).await
+    }
+
+    /// Makes sure that the metadata group's leader answers now.
+    pub async fn reach_metadata_leader(&self) -> Result<(), String> {
+        reach_leader(&self.identity).await
     }
 
     /// Has this node's region go on without all others, as home is gone; or, at home, the cluster or its shards with the

@@ -1,11 +1,12 @@
 //! What follows from the nodes' [bulletins](crate::bulletin): which shards a node lacks, and whether another node does better.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use slotcast_base::id::{GroupId, NodeId};
 use slotcast_base::version;
 
-use crate::bulletin::Offer;
+use crate::bulletin::{Bulletin, Offer};
 use crate::view::View;
 
 impl View {
@@ -26,6 +27,22 @@ impl View {
     pub fn lacking(&self) -> BTreeSet<GroupId> {
         let has_slots = |shard: &GroupId| !self.topology.slots.ranges_of(*shard).is_empty();
         self.topology.shards.keys().copied().filter(|shard| self.lacks(*shard) && has_slots(shard)).collect()
+    }
+
+    /// A node in reach that says it has a shard which this one [lacks](Self::lacks), and so can pass on a question for it.
+    pub fn intermediary(&self, shard: GroupId) -> Option<NodeId> {
+        if self.topology.version < version::INTERMEDIARIES || !self.lacks(shard) {
+            return None;
+        }
+        // A shard without slots is in no offer, so there its last known leader stands for it.
+        let leader = self.master(shard).filter(|_| self.topology.slots.ranges_of(shard).is_empty());
+        let has_it = |(id, bulletin): &(&NodeId, &Arc<Bulletin>)| {
+            matches!(&bulletin.offer, Offer::AllBut(missing) if !missing.contains(&shard))
+                && !leader.is_some_and(|leader| bulletin.missed.contains(&leader))
+                && **id != self.me
+                && self.is_available(**id)
+        };
+        self.bulletins.iter().find(has_it).map(|(id, _)| *id)
     }
 
     /// Whether most nodes of the primary region say that they miss this one, as they do behind a firewall that lets only its own calls
@@ -88,12 +105,11 @@ impl View {
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeMap;
-    use std::sync::Arc;
 
     use slotcast_base::id::MemberId;
 
     use super::*;
-    use crate::bulletin::{Bulletin, Lead, newest_leads};
+    use crate::bulletin::{Lead, newest_leads};
     use crate::change::Change;
     use crate::view::SeenLeadership;
     use crate::{Leadership, Node, Topology};
@@ -153,6 +169,30 @@ mod tests {
         assert_eq!(view.served_better_elsewhere(), [missed].into());
         view.stopping.insert(id(5));
         assert_eq!(view.served_better_elsewhere(), [].into());
+    }
+
+    #[test]
+    fn an_intermediary_is_in_reach_and_has_the_shard_that_this_node_lacks() {
+        let mut view = view();
+        Arc::make_mut(&mut view.topology).version = version::INTERMEDIARIES;
+        let shard = shard_of(&view, 2);
+        assert_eq!(view.intermediary(shard), None);
+        view.unreachable.insert(id(2));
+        assert_eq!(view.intermediary(shard), Some(id(3)));
+        offer(&mut view, 3, Offer::AllBut([shard].into()));
+        assert_eq!(view.intermediary(shard), Some(id(4)));
+        Arc::make_mut(view.bulletins.get_mut(&id(4)).unwrap()).missed.insert(id(2));
+        assert_eq!(view.intermediary(shard), Some(id(4)), "the shard may have a newer leader");
+        let other = shard_of(&view, 3);
+        for slot in 0..slotcast_wire::slot::SLOTS as u16 {
+            Arc::make_mut(&mut view.topology).slots.assign(slot, other);
+        }
+        assert_eq!(view.intermediary(shard), Some(id(5)));
+        let mut earlier = view.clone();
+        Arc::make_mut(&mut earlier.topology).version = version::INTERMEDIARIES - 1;
+        assert_eq!(earlier.intermediary(shard), None);
+        offer(&mut view, 5, Offer::Nothing);
+        assert_eq!(view.intermediary(shard), None);
     }
 
     #[test]

@@ -9,30 +9,25 @@
 //!
 //! Steps for the taker go to the node that leads it, over the bus, one after the other; they may get lost or come twice.
 
+mod courier;
 mod reconciliation;
 mod reopening;
 mod steps;
+mod taker;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use arc_swap::ArcSwap;
-use bytes::Bytes;
-use futures::FutureExt;
-use parking_lot::Mutex;
-use slotcast_base::codec::{Malformed, read_u32, take};
-use slotcast_base::id::{GroupId, NodeId, TransferId};
+use slotcast_base::id::{GroupId, TransferId};
 use slotcast_base::version;
 use slotcast_cluster::Cluster;
 use slotcast_config::Config;
-use slotcast_config::setting::EvictionPolicy;
-use slotcast_net::bus::call::{Lane, Peer};
 use slotcast_raft::workers::{Strand, Workers};
 use slotcast_shard::Shard;
 use slotcast_shard::migration::departure::Departure;
 use slotcast_shard::migration::ownership::TransferState;
-use slotcast_shard::migration::transfer::{Piece, TransferStep, read_step};
+use slotcast_shard::migration::transfer::TransferStep;
 use slotcast_topology::Topology;
 use slotcast_topology::change::Change;
 use slotcast_topology::migrations::{Migration, Ranges, State, Wanted, each};
@@ -42,17 +37,16 @@ use slotcast_wire::slot::SLOTS;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::node::hosted::Hosted;
+use crate::node::migration::courier::Courier;
 use crate::node::migration::reconciliation::{keep_reconciled, reconcile};
-use crate::node::migration::steps::{log, settle_transactions, submit, units_of};
-use crate::server::memory::budget::{Fill, Replicas};
+use crate::node::migration::steps::{
+    ANSWER, FORGOTTEN, IMPORTING, STEP_BYTES, log, settle_transactions, units_of,
+};
+use crate::node::migration::taker::Taker;
 
-/// The bus's service number.
-const MIGRATION_SERVICE: u8 = 5;
 /// Bytes of slots that go over at once; one slot may be longer. While they are frozen so much has to reach the taker's disks,
 /// and to be taken out of the giver.
 const AT_ONCE: usize = 16 << 20;
-/// Bytes brought over in one step, about.
-const STEP_BYTES: usize = 256 << 10;
 /// A slot of more bytes goes over alone, in many steps, once all nodes know how. Until then it is one step.
 const LARGE_SLOT: usize = 4 << 20;
 /// Bytes of it in a step, about: with a further slice or two it still fits into one entry.
@@ -61,12 +55,6 @@ const LARGE_STEP_BYTES: usize = 512 << 10;
 const REST_BYTES: usize = 64 << 10;
 /// Steps that bring the end no nearer, at most; then changes come too fast, and fewer slots are tried at once.
 const MAX_ROUNDS: usize = 100;
-/// Bytes of a step in one call.
-const CALL_BYTES: usize = 1 << 20;
-/// How long a shard may take to say what has become of a step ...
-const ANSWER: Duration = Duration::from_secs(5);
-/// ... and a second more for so many bytes of it: one slot may be long.
-const BYTES_A_SECOND: usize = 8 << 20;
 /// While slots are frozen the taker has so long.
 const HURRY: Duration = Duration::from_secs(1);
 /// After something went wrong.
@@ -77,32 +65,16 @@ const HANDOVER: Duration = Duration::from_secs(6);
 /// A migration that has got nowhere for so long is given up.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// The migration of the transfers that [reopen](reopening) a shard. It comes before all others, which are numbered from 1.
-const REOPENING: u64 = 0;
-
 /// Why a worker has not answered.
 const STOPPING: &str = "this node is stopping";
-/// What a taker says to a giver whose log has lost a transfer.
-const FORGOTTEN: &str =
-    "the source shard was recovered from a replica that had missed a part of this migration";
-/// Why a migration fails that was asked for just as an import began. Left open, it would hold up backups and the import's other shards.
-/// The planner asks again for its own when the import has ended.
-const IMPORTING: &str = "slots do not move during an import";
 
 /// Carries migrations out whose giver this node leads, and takes what others bring; for ever.
 pub async fn migrate(cluster: &Cluster, hosted: &Hosted, config: Arc<Config>) {
-    let taker =
-        Arc::new(Taker { hosted: hosted.clone(), view: cluster.view(), config, coming: Mutex::default() });
-    let desk = taker.clone();
-    let answer = move |from: NodeId, body: Bytes| {
-        let desk = desk.clone();
-        async move { encode(&desk.take(from, &body).await) }.boxed()
-    };
-    cluster.bus().serve(MIGRATION_SERVICE, Arc::new(answer));
+    let courier = Courier::begin(cluster, Taker::new(hosted.clone(), cluster.view(), config));
     let giver = || Giver {
         cluster,
         hosted,
-        taker: taker.clone(),
+        courier: courier.clone(),
         turn: 0,
         at_once: AT_ONCE,
         since: None,
@@ -139,8 +111,7 @@ async fn drive(mut giver: Giver<'_>) {
 struct Giver<'a> {
     cluster: &'a Cluster,
     hosted: &'a Hosted,
-    /// For shards that this node leads itself.
-    taker: Arc<Taker>,
+    courier: Courier,
     /// Counts attempts.
     turn: u64,
     /// See [`AT_ONCE`]; less, where changes come too fast.
@@ -255,6 +226,8 @@ impl Giver<'_> {
         if !(state.am_leader && state.ready) {
             return Err("another node leads it".into());
         }
+        // Otherwise they would be copied again and again, and never frozen.
+        self.cluster.reach_metadata_leader().await?;
         let id = TransferId { migration: migration.id, term: state.term, turn: self.turn };
         let (mut departure, _puller) = Departure::new(id);
         let topology = self.cluster.topology().borrow().clone();
@@ -274,6 +247,8 @@ impl Giver<'_> {
         };
         let (number, mut rest) = self.copy(giver, (migration, id), begun, is_large).await?;
         let frozen = noted(workers, giver, |departure, _| Ok(departure.slots().clone())).await?;
+        // Nobody serves slots that have gone over until the topology says so.
+        self.cluster.reach_metadata_leader().await?;
         if giver.due_shift().is_some() {
             return Err("its time is about to be put right".into());
         }
@@ -400,7 +375,7 @@ impl Giver<'_> {
     ) -> Result<u32, String> {
         let units = move || units_of(id, &TransferStep::Take { number, pieces: &pieces });
         let units = self.hosted.workers.call(units).await.ok_or(STOPPING)?;
-        match self.send(to, &units, ANSWER).await? {
+        match self.courier.send(to, &units, ANSWER).await? {
             TransferState::Open(taken) if taken == number + 1 => Ok(taken),
             TransferState::Ended(false) => {
                 Err(format!("{to} refuses what has changed meanwhile: does it have the same functions?"))
@@ -411,7 +386,7 @@ impl Giver<'_> {
 
     /// What has become of slots that are frozen: if the taker has not adopted them, it never will. Then they are thawed.
     async fn decide(&self, giver: &Arc<Shard>, to: GroupId, id: TransferId) -> Result<(), String> {
-        let step = match self.tell(to, id, &TransferStep::Refuse, ANSWER).await? {
+        let step = match self.courier.refuse(to, id).await? {
             TransferState::Ended(true) => TransferStep::Release,
             TransferState::Ended(false) => TransferStep::Thaw,
             standing => return Err(format!("the taker doesn't say what it has done ({standing:?})")),
@@ -478,199 +453,6 @@ impl Giver<'_> {
         step: &TransferStep<'_>,
         limit: Duration,
     ) -> Result<TransferState, String> {
-        self.send(to, &units_of(id, step), limit).await
-    }
-
-    /// The same for a step that is encoded.
-    async fn send(&self, to: GroupId, units: &[u8], limit: Duration) -> Result<TransferState, String> {
-        let length = u32::try_from(units.len()).map_err(|_| "a slot has more than 4 GB")?;
-        let limit = limit + time_for(units.len());
-        let view = self.cluster.view().load_full();
-        let leader = view.leader(to).ok_or_else(|| format!("nobody leads {to}"))?;
-        let node = view.topology.nodes.get(&leader).ok_or("its leader is no node of the cluster")?;
-        let peer = Peer { node: Some(leader), addr: node.bus };
-        let mut standing = Err("nothing was said".into());
-        for (part, offset) in units.chunks(CALL_BYTES).zip((0u32..).step_by(CALL_BYTES)) {
-            let mut body = Vec::with_capacity(12 + part.len());
-            for number in [to.0, offset, length] {
-                body.extend_from_slice(&number.to_le_bytes());
-            }
-            body.extend_from_slice(part);
-            standing = match leader == view.me {
-                true => self.taker.take(view.me, &body).await,
-                false => {
-                    let answer = self
-                        .cluster
-                        .bus()
-                        .call(peer, Lane::Bulk, MIGRATION_SERVICE, body.into(), limit)
-                        .await;
-                    decode(&answer.map_err(|error| error.to_string())?)
-                }
-            };
-            if standing.is_err() {
-                break;
-            }
-            tokio::task::yield_now().await; // Parts for this node itself wait for nothing.
-        }
-        standing
-    }
-}
-
-/// The node that leads the shard which is to have the slots.
-struct Taker {
-    hosted: Hosted,
-    view: Arc<ArcSwap<View>>,
-    config: Arc<Config>,
-    /// Steps whose beginning is here, by who brings them, and for which shard.
-    coming: Mutex<BTreeMap<(NodeId, GroupId), Vec<u8>>>,
-}
-
-impl Taker {
-    /// Takes a step, or a part of a long one, and has it applied.
-    async fn take(&self, from: NodeId, body: &[u8]) -> Result<TransferState, String> {
-        let Some((shard, units)) = self.whole(from, body)? else { return Ok(TransferState::Unheard) };
-        // Unit, length, transfer.
-        let (id, step) = units.get(5..).and_then(|step| read_step(step).ok()).ok_or("it is no step")?;
-        let shard = self.hosted.shards.load().get(&shard).cloned().ok_or("this node has no replica")?;
-        check_expected(&self.view.load().topology, shard.id, id, &step)?;
-        if shard.ownership.standing(id) == TransferState::Unheard {
-            reconcile(&shard, &self.view.load_full().topology).await?;
-            if comes_again(&shard, id, &step) {
-                return Err(FORGOTTEN.into());
-            }
-        }
-        if shard.keyspace.import.is_active() && !matches!(step, TransferStep::Refuse) {
-            return Err(IMPORTING.into());
-        }
-        if shard.due_shift().is_some() && !matches!(step, TransferStep::Refuse) {
-            return Err(format!("the time of {} is about to be put right", shard.id));
-        }
-        if !self.has_room(shard.id, id, units.len()) {
-            return Err(format!("{} has no room for them (maxmemory)", shard.id));
-        }
-        let limit = ANSWER + time_for(units.len());
-        submit(&self.hosted.workers, &shard, units, limit).await?;
-        Ok(shard.ownership.standing(id))
-    }
-
-    /// Whether the target shard's nodes may grow by so many bytes. Where keys may go when memory is short, they do.
-    fn has_room(&self, target: GroupId, id: TransferId, bytes: usize) -> bool {
-        let live = self.config.live();
-        // An abandoned shard gets no keys with its slots, and stays closed until it has them.
-        if id.migration == REOPENING
-            || bytes < STEP_BYTES / 2
-            || live.maxmemory_policy != EvictionPolicy::NoEviction
-        {
-            return true;
-        }
-        let bytes = bytes as u64;
-        let shards = self.hosted.shards.load();
-        let held: u64 = shards.values().map(|shard| shard.keyspace.total_bytes()).sum();
-        let view = self.view.load();
-        let migration = view.topology.migrations.open.iter().find(|open| open.id == id.migration);
-        let gains =
-            |fill: &Fill<'_>| fill.holds(target) && !migration.is_some_and(|open| fill.holds(open.from));
-        let fits =
-            |fill: Fill<'_>| fill.used.saturating_add(fill.measure(target).to_peer(bytes)) <= fill.limit;
-        let replicas = Replicas { shards: &shards, view: Some(&view), budget: &self.hosted.budget };
-        let peers = replicas.budget.peers.load();
-        // A node with both shards has the keys twice only for a moment. Full nodes could otherwise never add or merge shards.
-        let has_them = migration.is_some_and(|open| open.is_arranged && shards.contains_key(&open.from));
-        (has_them || live.maxmemory == 0 || held + bytes <= live.maxmemory)
-            && replicas.fills(0, &peers).filter(gains).all(fits)
-    }
-
-    #[allow(clippy::type_complexity)]
-    fn whole(&self, from: NodeId, mut body: &[u8]) -> Result<Option<(GroupId, Vec<u8>)>, String> {
-        let mut next = || read_u32(&mut body).map_err(|Malformed| "it is too short".to_owned());
-        let (shard, offset, length) = (GroupId(next()?), next()? as usize, next()? as usize);
-        let mut coming = self.coming.lock();
-        let so_far = coming.entry((from, shard)).or_default();
-        if offset == 0 {
-            *so_far = Vec::new();
-            // At once, because growing would copy it.
-            so_far.try_reserve_exact(length).map_err(|_| "there is no memory for it")?;
-        }
-        if so_far.len() != offset || offset + body.len() > length {
-            return Err("a part of it is missing".into());
-        }
-        so_far.extend_from_slice(body);
-        if so_far.len() < length {
-            return Ok(None);
-        }
-        Ok(coming.remove(&(from, shard)).map(|units| (shard, units)))
-    }
-}
-
-/// A closed shard takes nothing but what [reopens](reopening) it. And no shard takes keys for a migration that is over: their source may
-/// be a replica that was abandoned, and has yet to hear of it.
-fn check_expected(
-    topology: &Topology,
-    taker: GroupId,
-    id: TransferId,
-    step: &TransferStep<'_>,
-) -> Result<(), String> {
-    if topology.is_closed(taker) != (id.migration == REOPENING) {
-        return Err(format!("{taker} is being opened, or has been"));
-    }
-    let is_over = topology.migrations.over.iter().any(|over| over.id == id.migration);
-    if is_over && !matches!(step, TransferStep::Refuse) {
-        return Err("the migration is over".into());
-    }
-    Ok(())
-}
-
-/// Whether a step begins with a slot that its migration has brought already.
-fn comes_again(taker: &Shard, id: TransferId, step: &TransferStep<'_>) -> bool {
-    let TransferStep::Take { mut pieces, .. } = *step else { return false };
-    let Ok(Piece::Slot(slot, _)) = Piece::read(&mut pieces) else { return false };
-    taker.ownership.went_over(id.migration).is_some_and(|(_, slots)| slots.contains(slot))
-}
-
-/// How much longer so many bytes may take than a few.
-fn time_for(bytes: usize) -> Duration {
-    Duration::from_secs((bytes / BYTES_A_SECOND) as u64)
-}
-
-/// How a transfer stands, or why that isn't known, as bytes.
-fn encode(standing: &Result<TransferState, String>) -> Bytes {
-    let (kind, number) = match standing {
-        Ok(TransferState::Unheard) => (0, 0),
-        Ok(TransferState::Open(taken)) => (1, *taken),
-        Ok(TransferState::Ended(went)) => (2, u32::from(*went)),
-        Err(why) => return [&[3], why.as_bytes()].concat().into(),
-    };
-    [&[kind][..], &u32::to_le_bytes(number)].concat().into()
-}
-
-fn decode(mut answer: &[u8]) -> Result<TransferState, String> {
-    let malformed = |Malformed| "an answer that cannot be read".to_owned();
-    match take(&mut answer).map_err(malformed)? {
-        [3] => Err(String::from_utf8_lossy(answer).into_owned()),
-        [kind] => match (kind, read_u32(&mut answer).map_err(malformed)?) {
-            (0, _) => Ok(TransferState::Unheard),
-            (1, taken) => Ok(TransferState::Open(taken)),
-            (2, went) => Ok(TransferState::Ended(went == 1)),
-            _ => Err("an answer that does not fit".into()),
-        },
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn answers_come_back_as_they_were() {
-        for standing in [
-            Ok(TransferState::Unheard),
-            Ok(TransferState::Open(7)),
-            Ok(TransferState::Ended(true)),
-            Ok(TransferState::Ended(false)),
-            Err("no".to_owned()),
-        ] {
-            assert_eq!(decode(&encode(&standing)), standing);
-        }
-        assert!(decode(b"").is_err() && decode(&[9, 0, 0, 0, 0]).is_err());
+        self.courier.send(to, &units_of(id, step), limit).await
     }
 }

@@ -20,7 +20,8 @@ use slotcast_topology::view::View;
 use slotcast_wire::slot::SLOTS;
 use tokio::time::{Instant, sleep};
 
-use crate::node::migration::{ANSWER, FORGOTTEN, Giver, PAUSE, REOPENING, STOPPING};
+use crate::node::migration::steps::{ANSWER, FORGOTTEN, REOPENING};
+use crate::node::migration::{Giver, PAUSE, STOPPING};
 
 /// If no other shard has had a leader for so long, the new group does without a donor.
 const DONOR_PATIENCE: Duration = Duration::from_secs(3);

@@ -1,4 +1,4 @@
-//! Proposes steps of transfers to a shard that this node leads.
+//! The steps of transfers: what both sides agree on, and proposing one to a shard that this node leads.
 
 use std::time::Duration;
 
@@ -13,6 +13,20 @@ use slotcast_shard::migration::transfer::TransferStep;
 use slotcast_shard::two_phase::holds::Holds;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
+
+/// Bytes brought over in one step, about.
+pub const STEP_BYTES: usize = 256 << 10;
+/// How long a shard may take to say what has become of a step.
+pub const ANSWER: Duration = Duration::from_secs(5);
+/// The migration of the transfers that [reopen](super::reopening) a shard. It comes before all others, which are numbered from 1.
+pub const REOPENING: u64 = 0;
+
+/// What a taker says to a giver whose log has lost a transfer.
+pub const FORGOTTEN: &str =
+    "the source shard was recovered from a replica that had missed a part of this migration";
+/// Why a migration fails that was asked for just as an import began. Left open, it would hold up backups and the import's other shards.
+/// The planner asks again for its own when the import has ended.
+pub const IMPORTING: &str = "slots do not move during an import";
 
 /// Brings a step into the log of a shard that this node leads, and waits until it is applied.
 pub async fn log(

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use crate::meta::identity::NodeIdentity;
 use crate::meta::machine::encode;
-use crate::meta::message::{Answer, Request, ask};
+use crate::meta::message::{Answer, Request, ask, hello};
 
 /// A change that is not in by then is given up; the caller, who sees what it wanted missing, asks again.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -45,15 +45,27 @@ async fn attempt(identity: &NodeIdentity, change: &Change) -> Result<(), String>
     if let Some(group) = identity.leading_group() {
         return propose_here(identity, &group, change).await;
     }
-    let Some(leader) = identity.leader().filter(|leader| leader.node != identity.site.me) else {
-        return Err("the metadata group has no leader".into());
-    };
-    let peer = Peer { node: Some(leader.node), addr: leader.addr };
+    let peer = other_leader(identity)?;
     match ask(&identity.bus, peer, &Request::Propose(change.clone()), ATTEMPT_TIMEOUT).await? {
         Answer::Applied => Ok(()),
         Answer::Unavailable(why) | Answer::Refused(why) => Err(why),
         other => Err(format!("an unexpected answer: {other:?}")),
     }
+}
+
+/// Makes sure that a proposal would reach the leader now.
+pub async fn reach_leader(identity: &NodeIdentity) -> Result<(), String> {
+    if identity.leading_group().is_none() {
+        let answer = hello(&identity.bus, other_leader(identity)?).await;
+        answer.map_err(|why| format!("the metadata group's leader does not answer: {why}"))?;
+    }
+    Ok(())
+}
+
+fn other_leader(identity: &NodeIdentity) -> Result<Peer, &'static str> {
+    let leader = identity.leader().filter(|leader| leader.node != identity.site.me);
+    let leader = leader.ok_or("the metadata group has no leader")?;
+    Ok(Peer { node: Some(leader.node), addr: leader.addr })
 }
 
 /// Proposes at this node's member, which leads, and waits until the change is applied here. Not before all nodes
