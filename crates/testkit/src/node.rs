@@ -55,10 +55,11 @@ pub(crate) fn scratch() -> PathBuf {
     profile_folder().with_file_name("tmp")
 }
 
-/// Cargo puts test programs into `deps` below this folder.
+/// The folder with the server's binary. How deep cargo puts test programs below it is cargo's affair, so its lock file tells.
 fn profile_folder() -> PathBuf {
     let program = std::env::current_exe().expect("the test program's path");
-    program.ancestors().nth(2).expect("a program below cargo's target folder").to_owned()
+    let locked = program.ancestors().find(|folder| folder.join(".cargo-lock").exists());
+    locked.or(program.parent()).expect("the program's folder").to_owned()
 }
 
 /// A running node, killed when dropped.
