@@ -8,4 +8,5 @@ mod led;
 mod ratio;
 pub mod reclaimer;
 mod reports;
+mod surplus;
 mod survey;

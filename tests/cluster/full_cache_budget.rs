@@ -6,7 +6,7 @@ use slotcast_testkit::usage;
 
 use crate::full_cache::{ONE_SHARD, leader, tag_led_by};
 use crate::full_cache_cases::limit;
-use crate::full_cache_client::{Cache, MB, VALUE, at_last, named};
+use crate::full_cache_client::{Cache, FOR_AN_HOUR, MB, VALUE, at_last, is_ok, named};
 use crate::nodes::{Cluster, Connection, NODES, ask};
 use crate::standalone::{OFFSET, planned};
 
@@ -182,6 +182,50 @@ fn without_eviction_a_leader_refuses_what_a_follower_has_no_room_for() {
         assert_within(&mut cache, limits);
         assert!(cache.used() > 10 * MB && !cache.has_evicted(), "{} bytes are used", cache.used());
     }
+}
+
+/// Three nodes with one limit, of which the first holds the same keys in a tenth of the limit less than the others.
+fn with_smaller_tables_on_the_first(name: &str, flags: &[&str], limit: usize) -> Cluster {
+    let memory = ["--maxmemory", &limit.to_string(), "--activedefrag", "no"];
+    let mut cluster = Cluster::start(name, &[&memory, flags].concat());
+    let mut cache = Cache::at(&cluster.ports);
+    // A table shrinks only when less than an eighth of it is used, but a snapshot brings one that fits.
+    let keys = named("{small}", 0..60_000);
+    cache.write(&keys, 1, &[]);
+    cache.each("DEL", &keys[20_000..], &[]);
+    cluster.has_equal_copies();
+    assert!(is_ok(&cache.ask(cluster.ports[0], &["SAVE"])));
+    cluster.stop(0);
+    cluster.run(0);
+    cluster.serves();
+    cluster.is_led_at_home();
+    cluster.has_equal_copies();
+    let used = Cache::at(&cluster.ports).figures("used_memory");
+    assert!(used[1..].iter().all(|other| used[0] + limit / 10 < *other), "{used:?} bytes are used");
+    cluster
+}
+
+#[test]
+fn a_leader_evicts_for_followers_whose_tables_are_larger() {
+    const LIMIT: usize = 6 * MB;
+    let cluster =
+        with_smaller_tables_on_the_first("full-tables", &["--maxmemory-policy", "volatile-lru"], LIMIT);
+    let mut cache = Cache::at(&cluster.ports);
+    let tag = tag_led_by(&mut cache, cluster.ports[0]);
+    cache.write(&named(&tag, 0..LIMIT / VALUE), VALUE, FOR_AN_HOUR);
+    at_last(|| {
+        let used = cache.used();
+        (LIMIT * 95 / 100..=LIMIT).contains(&used).then_some(()).ok_or(format!("{used} bytes are used"))
+    });
+    // The followers have no keys of their own shards to evict for these.
+    cache.write(&named("key", 0..100), VALUE, FOR_AN_HOUR);
+    // A follower makes the room that the first node asks for in a shard without evictable keys.
+    let other = tag_led_by(&mut cache, cluster.ports[1]);
+    cache.each("DEL", &named(&tag, 0..LIMIT / VALUE), &[]);
+    cache.each("DEL", &named("key", 0..100), &[]);
+    cache.write(&named(&other, 0..LIMIT / VALUE), VALUE, FOR_AN_HOUR);
+    let reply = cache.each("BF.RESERVE", &[tag], &["0.01", &(LIMIT / 20).to_string()]).remove(0);
+    assert!(is_ok(&reply), "{reply}");
 }
 
 #[test]

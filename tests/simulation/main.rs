@@ -62,10 +62,11 @@ const SEEDS: u64 = 6;
 /// leader was never told; one with many writes of unknown outcome; one whose clock lacked a short outage; one whose refused removals
 /// of expired keys were repeated without a pause; one whose replicas differed in size at the memory limit; one that replaced a
 /// node in a full cache; one whose script outwaited full disks; one whose follower put its clock back behind a hung disk; four in which a
-/// node that joined judged the cluster before it had met it. A seed keeps its setting, but the order of its events changes with the server.
-const ONCE_FAILED: [u64; 30] = [
+/// node that joined judged the cluster before it had met it; one whose smallest node had the largest tables.
+/// A seed keeps its setting, but the order of its events changes with the server.
+const ONCE_FAILED: [u64; 31] = [
     526, 1773, 388, 439, 1270, 10, 592, 76, 206, 401, 638, 19, 415, 1010, 1_000_103, 1_000_109, 279, 52, 172,
-    181, 223, 232, 475, 124, 179, 271, 2_000_016, 2_000_018, 2_000_081, 2_000_116,
+    181, 223, 232, 475, 124, 179, 271, 2_000_016, 2_000_018, 2_000_081, 2_000_116, 79,
 ];
 /// Always these, for one shard and for nodes that lack a copy, both with logs on disks.
 const LAYOUTS: [u64; 2] = [11, 13];

@@ -81,6 +81,7 @@ impl Shard {
             spare: Default::default(),
             last_fulfilled: Default::default(),
             samples: Default::default(),
+            sizes: Default::default(),
             databases: Databases::default(),
         }
     }

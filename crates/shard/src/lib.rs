@@ -47,6 +47,7 @@ use tokio::sync::{Notify, Semaphore};
 use tokio::time::Instant;
 
 use crate::apply::samples::Samples;
+use crate::apply::sizes::{Latest, Sizes};
 use crate::blocking::remote::Sessions;
 use crate::blocking::tickets::Tickets;
 use crate::blocking::waiters::Waiters;
@@ -114,6 +115,8 @@ pub struct Shard {
     last_fulfilled: AtomicU64,
     /// What it is compared with the other replicas by.
     pub samples: Samples,
+    /// What its memory is compared with theirs by.
+    sizes: Sizes,
     /// Its further databases.
     databases: Databases<Shard>,
 }
@@ -178,6 +181,7 @@ impl Shard {
             spare: Mutex::default(),
             last_fulfilled: AtomicU64::default(),
             samples: Samples::default(),
+            sizes: Sizes::default(),
             databases: Databases::default(),
         }
     }
@@ -200,6 +204,11 @@ impl Shard {
     /// Whether its member has stopped for good: its disk has failed, or its state is wrong.
     pub fn has_failed(&self) -> bool {
         self.proposer().is_some_and(|proposer| proposer.group().state().borrow().failed.is_some())
+    }
+
+    /// What its keys took at recent entries.
+    pub fn latest_sizes(&self) -> Latest {
+        self.sizes.latest(&self.keyspace, &self.history)
     }
 
     /// The copy is given up. Its group knows the shard as the shard knows its group: neither would ever be freed.

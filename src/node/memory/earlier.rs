@@ -97,6 +97,8 @@ fn is_fresh(shard: &Shard, now: Instant) -> bool {
 fn converted(report: &Report, ratios: &BTreeMap<GroupId, f64>) -> Report {
     let mut converted = report.clone();
     for (id, replica) in &mut converted.shards {
+        // The receiver would add as a surplus what the limit allows for already.
+        replica.sizes = Default::default();
         let ratio = ratios.get(id).copied().unwrap_or(1.0);
         let groups = replica.coldness.iter_mut().flat_map(|coldness| &mut coldness.groups);
         for bytes in groups.map(|(_, bytes)| bytes).chain([&mut replica.bytes]) {

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use slotcast_base::id::GroupId;
+use slotcast_base::id::{GroupId, NodeId};
 use slotcast_keyspace::reclaim::eviction::Coldness;
 use slotcast_net::bus::Bus;
 use slotcast_topology::view::View;
@@ -18,7 +18,8 @@ use tokio::time::Instant;
 
 use crate::node::memory::earlier::EarlierNodes;
 use crate::node::memory::reports::{Heard, Reports};
-use crate::server::memory::budget::{Budget, Fill, Measure, Peer, Replica, Replicas, Report, shares};
+use crate::node::memory::surplus::{Pair, Surpluses};
+use crate::server::memory::budget::{Budget, Fill, Measure, Peer, Replica, Replicas, Report, margin, shares};
 
 /// Between two surveys while keys are evicted: a cache may turn over in a fraction of a second.
 const OFTEN: Duration = Duration::from_millis(20);
@@ -43,6 +44,8 @@ pub struct Survey {
     reports: Option<Reports>,
     /// How the sizes in them compare with those here.
     earlier: EarlierNodes,
+    /// The same for nodes of this release.
+    surpluses: Surpluses,
     /// When it was made; `None`: the next is due at once.
     made: Option<Instant>,
     /// This node's limit then.
@@ -74,6 +77,7 @@ impl Survey {
         Self {
             reports,
             earlier: EarlierNodes::default(),
+            surpluses: Surpluses::default(),
             made,
             limit,
             changed,
@@ -98,7 +102,8 @@ impl Survey {
         let reported = recent.flat_map(|heard| heard.report.shards.iter().map(|shard| (heard.node, shard)));
         let heard = reported.filter_map(|(node, (id, replica))| {
             let demand = replica.demand?;
-            let then = self.earlier.measure(node, *id).to_own(replica.bytes);
+            let (measure, surplus) = self.comparison(node, *id);
+            let then = measure.to_own(replica.bytes.saturating_sub_signed(surplus));
             Some((*id, unmet(demand, then, replicas.counted(replicas.sizes(*id)?, None))))
         });
         let demands = BTreeMap::from_iter(heard.chain(self.own_demands.clone()));
@@ -169,7 +174,8 @@ impl Survey {
                     coldness,
                     demand: self.own_demands.get(id).copied(),
                     is_importing: shard.keyspace.import.is_active(),
-                    measure: Measure::Same,
+                    sizes: shard.latest_sizes(),
+                    ..Replica::default()
                 },
             )
         });
@@ -207,6 +213,14 @@ impl Survey {
         self.shares.get(&database).copied().unwrap_or(0.0)
     }
 
+    /// How the size of a node's replica follows from that of the one here.
+    fn comparison(&self, node: NodeId, shard: GroupId) -> (Measure, i64) {
+        match self.earlier.measure(node, shard) {
+            Measure::Same => (Measure::Same, self.surpluses.of(node, shard)),
+            measure => (measure, 0),
+        }
+    }
+
     /// Works out the shares and the peers' limits anew.
     fn conclude(&mut self, replicas: Replicas<'_>, now: Instant) {
         let mut known: Vec<_> =
@@ -225,17 +239,34 @@ impl Survey {
         }
         self.shares = shares(&known);
         self.earlier.observe(reports.heard(), replicas, view, now);
+        let reported =
+            reports.heard().flat_map(|heard| heard.report.shards.iter().map(|shard| (heard.node, shard)));
+        self.surpluses.observe(reported.filter_map(|(node, (id, replica))| {
+            let shard = replicas.sizes(*id)?;
+            let bytes = shard.keyspace.total_bytes();
+            Some(((node, *id), Pair { reported: &replica.sizes, own: shard.latest_sizes(), bytes }))
+        }));
         let import_limit = replicas.budget.import_limit.load(Relaxed);
         let is_implied = |Peer { report, .. }: &Peer| {
-            (1..=report.limit).contains(&self.limit)
-                && (!replicas.is_importing() || import_limit <= report.limit.max(report.import_limit))
+            // Every write pays for a limit that is not implied, so a surplus within the margin of eviction is let pass.
+            let surplus = report.shards.values().map(|replica| replica.surplus).fold(0, i64::saturating_add);
+            let beyond_margin = (surplus.max(0) as u64).saturating_sub(margin(self.limit));
+            let left_of = |limit: u64| limit.saturating_sub(beyond_margin);
+            (1..=left_of(report.limit)).contains(&self.limit)
+                && (!replicas.is_importing()
+                    || import_limit <= left_of(report.limit.max(report.import_limit)))
                 && report.shards.keys().all(|id| replicas.sizes(*id).is_some())
                 && report.shards.values().all(|replica| replica.measure == Measure::Same)
                 && report.demand <= self.demands.values().max().copied()
         };
         let limited = reports.heard().filter(|heard| heard.report.limit > 0);
-        let peers = limited.map(|heard| peer(heard, view, &known, &self.earlier, now));
-        replicas.budget.peers.store(Arc::new(peers.filter(|peer| !is_implied(peer)).collect()));
+        let peers = limited.map(|heard| peer(heard, view, &known, self, now));
+        let (implied, peers): (Vec<_>, _) = peers.partition(is_implied);
+        for peer in implied {
+            // Nobody observes an implied limit, so a wait for it would seem to have lasted when it counts again.
+            peer.pressure.lift();
+        }
+        replicas.budget.peers.store(Arc::new(peers));
     }
 }
 
@@ -257,18 +288,13 @@ fn used(replicas: Replicas<'_>) -> u64 {
 }
 
 /// What holds of another node's report now.
-fn peer(
-    heard: &Heard,
-    view: &View,
-    known: &[(Database, &Coldness)],
-    earlier: &EarlierNodes,
-    now: Instant,
-) -> Peer {
+fn peer(heard: &Heard, view: &View, known: &[(Database, &Coldness)], survey: &Survey, now: Instant) -> Peer {
     let has_replica =
         |id| view.topology.shards.get(id).is_some_and(|shard| shard.copies.contains_key(&heard.node));
     let held = heard.report.shards.iter().filter(|(id, _)| has_replica(*id));
     let measured = |(id, replica): (&GroupId, &Replica)| {
-        (*id, Replica { coldness: None, measure: earlier.measure(heard.node, *id), ..*replica })
+        let (measure, surplus) = survey.comparison(heard.node, *id);
+        (*id, Replica { coldness: None, sizes: Default::default(), measure, surplus, ..*replica })
     };
     let mut shards: BTreeMap<_, _> = held.map(measured).collect();
     if heard.is_silent(now) {

@@ -2,8 +2,8 @@
 //!
 //! A follower holds what its leader lets it hold. So nodes tell each other their limits ([`Report`]), and a shard's leader keeps to
 //! that of every node with a replica. It sees for itself how large the shards are of which it has replicas too, which as a rule
-//! are all: the reports may be slow, and the check of a write is local. Where the same keys take another amount of memory on a peer,
-//! it scales what it sees ([`Measure`]).
+//! are all: the reports may be slow, and the check of a write is local. The same keys may take another amount of memory on a peer, so
+//! it adds the [difference](Replica::surplus), or scales what it sees if the peer is of an earlier release ([`Measure`]).
 //!
 //! While any replica of a node imports, the node's import limit stands in for its `maxmemory`. So a shard whose import ends first
 //! is not emptied for the others' excess, and the end of the last import acts as a lowered limit does.
@@ -21,6 +21,7 @@ use slotcast_cluster::meta::reservations::{Arrival, Reservations};
 use slotcast_keyspace::reclaim::eviction::{Coldness, Policy};
 use slotcast_raft::space::budget::DiskBudget;
 use slotcast_shard::Shard;
+use slotcast_shard::apply::sizes::Latest;
 use slotcast_topology::migrations::{Migration, State};
 use slotcast_topology::view::View;
 use tokio::sync::Notify;
@@ -81,15 +82,21 @@ pub struct Replica {
     /// Since version 7: whether it has an open or broken import.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_importing: bool,
+    /// Since version 8: its sizes at recent entries.
+    #[serde(default)]
+    pub sizes: Latest,
     /// What the receiver has found out about it.
     #[serde(skip)]
     pub measure: Measure,
+    /// Likewise: the bytes that it takes more than the receiver's replica, for the same keys.
+    #[serde(skip)]
+    pub surplus: i64,
 }
 
 /// How the size of a peer's replica follows from that of the replica here.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub enum Measure {
-    /// They are equal.
+    /// They are equal, but for a [surplus](Replica::surplus).
     #[default]
     Same,
     /// It takes so many bytes for each one here.
@@ -196,6 +203,11 @@ impl Drop for Charge {
     }
 }
 
+/// How far below a limit eviction begins.
+pub fn margin(limit: u64) -> u64 {
+    (limit / MARGIN_PART).min(MAX_MARGIN)
+}
+
 /// How full one node is.
 #[derive(Clone, Copy, Debug)]
 pub struct Fill<'a> {
@@ -212,7 +224,7 @@ pub struct Fill<'a> {
 impl Fill<'_> {
     /// Bytes to evict now.
     pub fn to_evict(self) -> u64 {
-        let margin = (self.limit / MARGIN_PART).min(MAX_MARGIN);
+        let margin = margin(self.limit);
         if self.used > self.limit - margin { self.used - (self.limit - 2 * margin) } else { 0 }
     }
 
@@ -251,7 +263,8 @@ impl<'a> Replicas<'a> {
             let bytes = |(id, replica): (&GroupId, &Replica)| {
                 let here = self.sizes(*id).filter(|_| replica.measure != Measure::Reported);
                 let Some(shard) = here else { return replica.bytes };
-                let counted = replica.measure.to_peer(self.counted(shard, Some(peer)));
+                let scaled = replica.measure.to_peer(self.counted(shard, Some(peer)));
+                let counted = scaled.saturating_add_signed(replica.surplus);
                 // Evictions here have to lower the fill even if the peer stalls, or they would be repeated.
                 if self.outruns_source(shard, peer) { counted.min(replica.bytes) } else { counted }
             };
@@ -454,7 +467,8 @@ mod tests {
             shard.lock(&Needs::Slot(0), 1).put_bytes(b"", b"v", Deadline::Never);
         }
         let each = shards[&GroupId(1)].keyspace.usage().bytes as u64;
-        let held = [2, 3, 4].map(|id| (GroupId(id), Replica { bytes: 7000, ..Replica::default() }));
+        let held =
+            [2, 3, 4].map(|id| (GroupId(id), Replica { bytes: 7000, surplus: 30, ..Replica::default() }));
         let peers = [Peer {
             report: Report { limit: 9, shards: held.into(), ..Report::default() },
             pressure: Arc::default(),
@@ -462,7 +476,7 @@ mod tests {
         let budget = &Budget::default();
         let fills = Replicas { shards: &shards, view: None, budget }.fills(5, &peers);
         let fills: Vec<_> = fills.map(|fill| (fill.limit, fill.used, fill.holds(GroupId(1)))).collect();
-        assert_eq!(fills, [(5, 2 * each, true), (9, each + 2 * 7000, false)]);
+        assert_eq!(fills, [(5, 2 * each, true), (9, each + 30 + 2 * 7000, false)]);
     }
 
     #[test]

@@ -8,6 +8,7 @@ pub(crate) mod lookahead;
 pub mod machine;
 pub mod replica;
 pub mod samples;
+pub mod sizes;
 mod snapshot;
 mod two_phase;
 mod units;

@@ -1,4 +1,4 @@
-//! A shard's state machine as a node runs it: [`ShardMachine`], on the node's workers, and with [samples](crate::apply::samples)
+//! A shard's state machine as a node runs it: [`ShardMachine`], on the node's workers, and with [samples] and [sizes]
 //! taken between its entries.
 
 use std::sync::Arc;
@@ -12,13 +12,14 @@ use slotcast_raft::workers::{Work, Workers};
 
 use crate::Shard;
 use crate::apply::machine::ShardMachine;
-use crate::apply::samples::PERIOD;
+use crate::apply::{samples, sizes};
 
 /// For tests of a replica that stops: applying an entry that holds the bytes of this environment variable panics.
 const PANIC_ON: &str = "SLOTCAST_PANIC_ON";
 
 /// What a shard's Raft group replicates into.
 pub struct Replica {
+    shard: Arc<Shard>,
     machine: ShardMachine,
     workers: Workers,
     /// See [`PANIC_ON`].
@@ -29,7 +30,7 @@ impl Replica {
     /// Its entries are applied, and its snapshots cut and installed, by `workers`.
     pub fn new(shard: Arc<Shard>, workers: Workers) -> Replica {
         let poison = std::env::var(PANIC_ON).ok().filter(|poison| !poison.is_empty());
-        Replica { machine: ShardMachine::new(shard), workers, poison }
+        Replica { machine: ShardMachine::new(shard.clone()), shard, workers, poison }
     }
 
     fn is_poisoned(&self, entry: &[u8]) -> bool {
@@ -37,20 +38,21 @@ impl Replica {
             .as_ref()
             .is_some_and(|poison| entry.windows(poison.len()).any(|bytes| bytes == poison.as_bytes()))
     }
-
-    fn period(&self) -> u64 {
-        self.machine.shard.stamp.applied().millis() / PERIOD
-    }
 }
 
 impl Machine for Replica {
     fn apply(&mut self, index: u64, term: u64, bytes: &Bytes, local: Option<Local>) -> Result<(), TooNew> {
         assert!(!self.is_poisoned(bytes), "{PANIC_ON} asks for it");
-        let before = self.period();
+        let shard = &self.shard;
+        let _changing = shard.sizes.changing();
+        let before = shard.stamp.applied().millis();
         self.machine.apply(index, term, bytes, local)?;
-        if self.period() != before {
-            let Shard { samples, keyspace, history, .. } = &*self.machine.shard;
-            samples.take(keyspace, history, self.period());
+        let now = shard.stamp.applied().millis();
+        if now / sizes::PERIOD != before / sizes::PERIOD {
+            shard.sizes.keep(&shard.keyspace, &shard.history);
+        }
+        if now / samples::PERIOD != before / samples::PERIOD {
+            shard.samples.take(&shard.keyspace, &shard.history, now / samples::PERIOD);
         }
         Ok(())
     }
@@ -58,6 +60,7 @@ impl Machine for Replica {
     fn replay(&mut self, first: u64, term: u64, entries: &[&[u8]]) -> Result<(), TooNew> {
         let sound = entries.iter().take_while(|entry| !self.is_poisoned(entry)).count();
         if sound > 0 {
+            let _changing = self.shard.sizes.changing();
             self.machine.replay(first, term, &entries[..sound])?;
         }
         assert!(sound == entries.len(), "{PANIC_ON} asks for it");
@@ -65,7 +68,7 @@ impl Machine for Replica {
     }
 
     fn last_applied(&self) -> Option<u64> {
-        Some(self.machine.shard.history.applied())
+        Some(self.shard.history.applied())
     }
 
     fn clock(&self) -> Option<Arc<LogClock>> {
@@ -109,7 +112,7 @@ impl Machine for Replica {
     }
 
     fn vacate(&mut self) -> Work {
-        let Shard { departure, history, keyspace, .. } = &*self.machine.shard;
+        let Shard { departure, history, keyspace, .. } = &*self.shard;
         // A migration that it began as a leader must copy no empty slot.
         let mut departure = departure.lock();
         *departure = None;

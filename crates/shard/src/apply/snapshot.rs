@@ -260,6 +260,7 @@ impl Staged for StagedShard {
         let Head { time, setback, lineage, index, .. } = self.head.ok_or_else(unfit)?;
         let ledger = Ledger::decode(&self.ledger).map_err(|_| unfit())?;
         let keyspace = self.keys.take().and_then(Keys::finish).ok_or_else(unfit)?;
+        let _changing = self.shard.sizes.changing();
         *self.there.lock() = std::mem::take(&mut self.unfinished);
         self.shard.stamp.restart(time, setback);
         // What was noted of slots that leave doesn't go on here, and none is copied before the keys are replaced.
