@@ -40,6 +40,9 @@ CONTAINERS = {"ACL", "CLIENT", "COMMAND", "SENTINEL"}
 INDIVIDUAL = re.compile(r".* HELP|CLIENT (ID|INFO|LIST)|COMMAND( COUNT| INFO| DOCS)?|ACL (CAT|GENPASS)")
 INDIVIDUAL_FIELDS = {"id", "version", "config-epoch", "redis_version", "uptime_in_seconds", "connected_clients"}
 INDIVIDUAL_FIELDS |= {"server_time_usec", "maxclients", "pubsub_clients", "tracking_clients", "down-after-milliseconds", "s-down-time"}
+# Redis says `disconnected` only between two attempts to connect. `master_down` is another Sentinel's last answer, which may be about
+# the former master if it came after the switch.
+PASSING_FLAGS = {"disconnected", "master_down"}
 # After a failure Redis shows in these what its last poll has found, if there was one. The flags are compared apart.
 POLLED_FIELDS = {"runid", "flags", "role-reported", "master-link-status", "master-link-down-time", "master-host", "master-port"}
 # The manual lists these sections of INFO as a whole, and of the others each field.
@@ -157,8 +160,8 @@ def instances_at(port: int) -> list[dict[str, Frame]]:
 
 
 def flags_at(port: int) -> list[tuple[str, list[str]]]:
-    """Of all instances, with their ports. Redis says `disconnected` only between two attempts to connect."""
-    return [(instance["port"].value, sorted(set(instance["flags"].value.split(",")) - {"disconnected"})) for instance in instances_at(port)]
+    """Of all instances, with their ports."""
+    return [(instance["port"].value, sorted(set(instance["flags"].value.split(",")) - PASSING_FLAGS)) for instance in instances_at(port)]
 
 
 def is_connected(port: int) -> bool:
