@@ -1,10 +1,13 @@
 //! One fault after the other, each out of the seed, each followed by the cluster's recovery.
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use nix::sys::signal::Signal;
 use rand::rngs::SmallRng;
 use rand::seq::{IndexedRandom, SliceRandom};
 use rand::{RngExt, SeedableRng};
+use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
 use crate::absence;
@@ -12,7 +15,9 @@ use crate::calm::Calm;
 use crate::clock;
 use crate::cluster::Cluster;
 use crate::faults::{Fault, Kind};
+use crate::node::Node;
 use crate::probe::Probes;
+use crate::transfers::Tellers;
 
 /// After a fault is undone, all must be well within this.
 pub const RECOVERY: Duration = Duration::from_secs(60);
@@ -48,6 +53,8 @@ pub struct Campaign<'a> {
     pub kinds: &'a [Kind],
     /// Told when all is well.
     pub calm: &'a Calm,
+    /// If there are any, a fault begins while its victim coordinates a transfer that they have stalled.
+    pub midway: Option<&'a Tellers>,
     /// How long, all in all.
     pub lasts: Duration,
 }
@@ -97,7 +104,12 @@ async fn one(campaign: &Campaign<'_>, kind: Kind, rng: &mut SmallRng) -> Result<
     };
     calm.ends();
     let begin = clock::now();
+    let stalled = stall(campaign, &led, faults[0].victim, rng).await;
     let second = async {
+        // The first fault has begun by now.
+        if let Some((leader, _)) = &stalled {
+            leader.signal(Signal::SIGCONT);
+        }
         match faults.get(1) {
             Some(fault) => {
                 sleep(delay).await;
@@ -106,7 +118,7 @@ async fn one(campaign: &Campaign<'_>, kind: Kind, rng: &mut SmallRng) -> Result<
             None => Ok(()),
         }
     };
-    let (first, second) = tokio::join!(faults[0].inflict(cluster), second);
+    let (first, second) = tokio::join!(biased; faults[0].inflict(cluster), second);
     let told = faults.iter().map(Fault::to_string).collect::<Vec<_>>().join(" + ");
     let undone = clock::now();
     let settled = match first.and(second) {
@@ -114,6 +126,9 @@ async fn one(campaign: &Campaign<'_>, kind: Kind, rng: &mut SmallRng) -> Result<
         Err(why) => Err(why),
     };
     let end = clock::now();
+    if let Some((_, transfer)) = stalled {
+        transfer.await.map_err(|error| error.to_string())?;
+    }
     let gap = faults
         .iter()
         .filter(|fault| !fault.kind.hits_caches())
@@ -146,6 +161,22 @@ async fn one(campaign: &Campaign<'_>, kind: Kind, rng: &mut SmallRng) -> Result<
     calm.begins(cluster.pids());
     let name = faults.iter().map(|fault| fault.kind.name()).collect::<Vec<_>>().join("+");
     Ok(Past { name, gap })
+}
+
+/// With [`Campaign::midway`], stalls a transfer of the victim. Gives the node that stands still, and the transfer's task.
+async fn stall<'a>(
+    campaign: &Campaign<'a>,
+    led: &[(RangeInclusive<u16>, Option<usize>)],
+    victim: usize,
+    rng: &mut SmallRng,
+) -> Option<(&'a Node, JoinHandle<bool>)> {
+    let tellers = campaign.midway?;
+    let nodes = &campaign.cluster.nodes;
+    // The last shard decides. If the victim leads that, its transfer stalls at a hold instead of at the commit.
+    let others = led.iter().filter(|(_, owner)| *owner != Some(victim));
+    let (_, leader) = others.max_by_key(|(slots, _)| slots.start())?;
+    let leader = &nodes[(*leader)?];
+    Some((leader, tellers.stall(&nodes[victim], leader, rng.random()).await))
 }
 
 /// One fault, or two at different nodes. Where keys live in memory, at most one of them ends a process: two nodes lost

@@ -64,6 +64,7 @@ use crate::node::Launch;
 use crate::probe::Probes;
 use crate::records::Records;
 use crate::report::Findings;
+use crate::transfers::Tellers;
 use crate::workload::Stop;
 
 /// Clients that watch keys expire.
@@ -87,6 +88,10 @@ struct Flags {
     /// Kinds of faults, apart by commas; all that are possible if not given.
     #[arg(long, value_delimiter = ',', value_parser = kind)]
     faults: Vec<Kind>,
+    /// A fault begins while its victim coordinates a transaction across shards. Only those that begin with a signal, such
+    /// as kill, restart and stop, are quick enough to meet it.
+    #[arg(long, conflicts_with_all = ["near", "matrix"])]
+    midway: bool,
     /// The nodes' `durability`; their default if not given.
     #[arg(long)]
     durability: Option<String>,
@@ -236,13 +241,15 @@ async fn verify_nodes(flags: &Flags, seed: u64) -> Result<bool, String> {
     };
     let mut tasks = start_clients(flags, &nodes, seed, caches.as_ref(), &records, &stop);
     let bank = Bank::new("", flags.shards == Some(1));
-    tasks.extend(transfers::start(&bank, &nodes, seed, &stop));
+    let tellers = Tellers::of(&bank);
+    tasks.extend(tellers.start(&nodes, seed, &stop));
     let gauge = flags.full.as_ref().map(|_| Gauge::default());
     if let Some(gauge) = &gauge {
         tasks.extend(nodes.iter().map(|node| spawn_local(gauge.clone().watch(*node, stop.clone()))));
     }
     let lasts = flags.lasts();
-    let campaign = Campaign { cluster: &cluster, probes: &probes, kinds: &kinds, calm: &calm, lasts };
+    let midway = flags.midway.then_some(&tellers);
+    let campaign = Campaign { cluster: &cluster, probes: &probes, kinds: &kinds, calm: &calm, midway, lasts };
     let (past, broke_off) = campaign.run(seed).await;
     if let Some(network) = &cluster.network {
         network.heal().await?;

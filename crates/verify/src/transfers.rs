@@ -1,21 +1,24 @@
 //! The campaign's [bank](slotcast_verify::bank): plain clients move money between shards, at every node's standalone port.
 
 use std::net::SocketAddr;
+use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+use nix::sys::signal::Signal;
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 use slotcast_verify::bank::Bank;
 use slotcast_verify::bank::line::{Answer, Line, Manner, Operation, answers, commands};
 use slotcast_verify::bank::teller::Teller;
 use slotcast_wire::frame::Frame;
+use tokio::sync::RwLock;
 use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::sleep;
 
 use crate::client::{Outcome, is_passing, outcome};
 use crate::clock;
 use crate::connection::Connection;
-use crate::node::standalone_address;
+use crate::node::{Node, standalone_address};
 use crate::workload::Stop;
 
 /// Clients at each node. A fault must often meet a transaction that this node coordinates.
@@ -26,23 +29,51 @@ const THINK: Duration = Duration::from_millis(30);
 const PATIENCE: Duration = Duration::from_secs(12);
 /// A client that does not wait for its reply closes within this, which is about the time of a transaction.
 pub const CLOSING: Duration = Duration::from_millis(4);
+/// Enough for a transfer's steps at the other shards, and too short for an election.
+const STALL: Duration = Duration::from_millis(200);
 /// A healthy cluster has released all keys within this. It allows three attempts, since an election can cost one its whole 5 s.
 const RELEASE: Duration = Duration::from_secs(15);
 
-/// Starts the clients, which work until they are told to stop.
-pub fn start(bank: &Bank, nodes: &[SocketAddr], seed: u64, stop: &Stop) -> Vec<JoinHandle<()>> {
-    let mut tasks = Vec::new();
-    for (number, node) in (1..).zip(nodes.repeat(TELLERS)) {
-        let mut teller = teller(bank, node, seed ^ (number << 48));
-        let stop = stop.clone();
-        tasks.push(spawn_local(async move {
-            while !stop.get() {
-                sleep(teller.line.rng.random_range(Duration::ZERO..THINK)).await;
-                teller.work_on_lack().await;
-            }
-        }));
+/// The clients of a bank.
+pub struct Tellers {
+    bank: Bank,
+    /// Shared for each request, but for that of [`Tellers::stall`], which must not wait for the slots of others.
+    turn: Rc<RwLock<()>>,
+}
+
+impl Tellers {
+    pub fn of(bank: &Bank) -> Tellers {
+        Tellers { bank: bank.clone(), turn: Rc::default() }
     }
-    tasks
+
+    /// Starts the clients, which work until they are told to stop.
+    pub fn start(&self, nodes: &[SocketAddr], seed: u64, stop: &Stop) -> Vec<JoinHandle<()>> {
+        let mut tasks = Vec::new();
+        for (number, node) in (1..).zip(nodes.repeat(TELLERS)) {
+            let mut teller = teller(&self.bank, node, seed ^ (number << 48));
+            let stop = stop.clone();
+            let turn = self.turn.clone();
+            tasks.push(spawn_local(async move {
+                while !stop.get() {
+                    sleep(teller.line.rng.random_range(Duration::ZERO..THINK)).await;
+                    let _shared = turn.read().await;
+                    teller.work_on_lack().await;
+                }
+            }));
+        }
+        tasks
+    }
+
+    /// Stops `leader`, and has `coordinator` begin a transfer among all accounts, which stalls at that node's shard. The caller lets the
+    /// leader continue. The task ends with the transfer.
+    pub async fn stall(&self, coordinator: &Node, leader: &Node, seed: u64) -> JoinHandle<bool> {
+        let _alone = self.turn.write().await;
+        let mut teller = teller(&self.bank, coordinator.address, seed);
+        leader.signal(Signal::SIGSTOP);
+        let transfer = spawn_local(async move { teller.transfer_among_all().await });
+        sleep(STALL).await;
+        transfer
+    }
 }
 
 /// Gives the clients time for what they have not yet achieved, so that a short run on a slow machine passes too.
