@@ -120,8 +120,14 @@ class Stream(Costs):
         proofs = self.balancer.count("CONFIRM") + self.balancer.count("ACK")
         reports = self.balancer.count("TOUCH")
         seconds = time.monotonic() - began
-        self.assertLessEqual(proofs, 2 * seconds + 1 + 20 * self.balancer.count("SUBSCRIBE"))
+        self.assertLessEqual(proofs, 1.5 * seconds + 1 + 20 * self.balancer.count("SUBSCRIBE"))
         self.assertLessEqual(reports, seconds / 15 + 1)
+
+    def test_proofs_are_as_rare_as_leaving_a_silent_node_in_time_allows(self):
+        replica_lag = 0.15
+        options = self.cache(max_staleness=2, timeout=5)._options
+        self.assertLessEqual(1 / options.proof_interval, 1.5)
+        self.assertLess(replica_lag + options.proof_interval + options.max_silence, options.max_staleness)
 
     def test_pushes_are_batched_under_load(self):
         cache = self.cache(self.balancer.url, prefixes=[self.key])

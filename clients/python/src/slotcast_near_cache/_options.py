@@ -44,7 +44,12 @@ class Options:
     @property
     def proof_interval(self) -> float:
         """How often the stream is confirmed. That also finds a silent node, so it has a limit of its own."""
-        return min(self.max_staleness / 4, MAX_PROOF_INTERVAL)
+        return min(self.max_staleness / 3, MAX_PROOF_INTERVAL)
+
+    @property
+    def ack_interval(self) -> float:
+        """The same without CONFIRM. Such a proof gets two intervals old, and beyond `max_expiry_lag` expiries would be taken for deletes."""
+        return min(self.max_staleness / 4, MAX_PROOF_INTERVAL) / 2
 
     @property
     def max_resume_wait(self) -> float:

@@ -116,8 +116,7 @@ class Subscription:
         return False
 
     def _interval(self) -> float:
-        """A proof by ACK gets two intervals old. Were that more than `max_expiry_lag`, expiries would be taken for deletes."""
-        return self._options.proof_interval / (1 if self._is_modern else 2)
+        return self._options.proof_interval if self._is_modern else self._options.ack_interval
 
     def _on_answer(self, evictions: object, now: float) -> None:
         self._answered = self._asked
