@@ -9,6 +9,7 @@ from unittest import mock
 
 from balancer import Balancer
 from slotcast_near_cache import UnavailableError
+from slotcast_near_cache._follower import USUAL_LAG
 from slotcast_near_cache._subscription import Subscription
 
 from clusters import SingleNode
@@ -128,6 +129,8 @@ class Stream(Costs):
         options = self.cache(max_staleness=2, timeout=5)._options
         self.assertLessEqual(1 / options.proof_interval, 1.5)
         self.assertLess(replica_lag + options.proof_interval + options.max_silence, options.max_staleness)
+        # A node without a quorum still answers, and is judged only at a proof.
+        self.assertLess(USUAL_LAG + options.max_silence + options.proof_interval, options.max_staleness)
 
     def test_pushes_are_batched_under_load(self):
         cache = self.cache(self.balancer.url, prefixes=[self.key])

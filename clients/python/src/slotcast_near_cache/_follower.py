@@ -25,8 +25,8 @@ from ._steps import Signal, clock
 from ._stream import Stream
 from ._subscription import Subscription
 
-# A healthy stream's confirmations are up to so many seconds old.
-USUAL_LAG = 0.5
+# A healthy stream's confirmations are up to so many seconds old when they arrive.
+USUAL_LAG = 0.33
 # A node that has just started may have a shorter log than the others, so these many offers to flush are declined.
 MAX_DECLINED_FLUSHES = 2
 # Seconds without a read or a stored value after which the stream pauses.
