@@ -163,7 +163,7 @@ class Meter:
         """Whether SETs stand between the sample's requests, for each batch that this way is held to."""
         if sample.needs and self.way.name not in STANDALONE or sample.needs == "one shard" and self.cluster.shards > 1:
             return
-        # A node without a replica waits for the leader at each change between reads and writes.
+        # A node without a replica waits for the leader at each change from reads to writes.
         if self.way.name in CLUSTER_WRITERS and not (self.way.name == WITHOUT_REPLICA and sample.kind == "read"):
             yield True
         is_redirected = self.way.name not in CLUSTER_WRITERS and any(words[0] in REDIRECTED for words in sample.requests)

@@ -259,6 +259,9 @@ pub const MIXED_BATCHES: u16 = 8;
 /// caused a mirrored change. A mirror also gets each change's database and reason.
 pub const RELAYED_TRACKING: u16 = 8;
 
+/// A relayed write batch takes the quick reads behind it along (`TrailingReads`).
+pub const TRAILING_READS: u16 = 8;
+
 // Version 8: shards and their logs
 
 /// The script cache, its snapshots and migrations (`Piece::Script`) tell loaded scripts from the texts of `EVAL`.

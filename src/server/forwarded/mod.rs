@@ -38,7 +38,7 @@ pub async fn serve(server: Arc<Server>, from: NodeId, message: Bytes) -> Bytes {
     let Some(proposer) = shard.proposer() else { return Bytes::new() };
     proposer.group().hurry(from);
     let reads_here = |errand: &Errand<'_>| match errand {
-        Errand::Write(write) => write.tag.is_query(),
+        Errand::Write(write) => write.tag.is_query() || !write.reads.is_empty(),
         errand => matches!(errand, Errand::Read { .. }),
     };
     if errands.iter().any(reads_here) {

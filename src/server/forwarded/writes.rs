@@ -20,6 +20,7 @@ use slotcast_shard::asker::{Asker, PieceReply};
 use slotcast_shard::forwarding::errand::{Errand, Script, Write};
 use slotcast_shard::forwarding::outcome::Outcome;
 use slotcast_shard::forwarding::tag::Tag;
+use slotcast_shard::forwarding::trailing::TrailingReads;
 use slotcast_shard::log::mailbox::ReturnAddress;
 use slotcast_shard::log::parts::PART_BYTES;
 use slotcast_shard::log::piece::{OUTCOME_TIMEOUT, Piece, PieceStep};
@@ -217,6 +218,7 @@ fn submit(server: &Arc<Server>, shard: &Arc<Shard>, message: &[u8], measures: bo
         // the room on the disk.
         let is_plain = write.scripts.is_empty() && !shard.keyspace.reserved.is_any() && tag.kept.is_none();
         let mut charge = None;
+        let trailing = TrailingReads::of(&write);
         let reads = ReadsBetween::take(&mut write.units);
         let steps = match reads {
             None => Err(Refusal::Lasting(UNREADABLE)),
@@ -256,7 +258,7 @@ fn submit(server: &Arc<Server>, shard: &Arc<Shard>, message: &[u8], measures: bo
             None
         };
         let (reply, answer) = ReturnAddress::here();
-        pieces.push((Piece { asker, proto, ..Piece::of(reply, steps) }, units));
+        pieces.push((Piece { asker, proto, trailing, ..Piece::of(reply, steps) }, units));
         Taken::Submitted(tag, answer, script, charge)
     };
     let taken = Errand::all_of(message).ok()?.1.into_iter().map(each).collect();
@@ -495,6 +497,7 @@ mod tests {
                 user: b"",
                 units: b"",
                 messages: b"",
+                reads: Vec::new(),
                 scripts: vec![(
                     0,
                     Script { requests, watched: Some(Vec::new()), slot: None, databases: None },

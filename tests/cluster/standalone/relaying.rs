@@ -6,6 +6,7 @@ mod large;
 mod queries;
 mod refusals;
 mod rerouted;
+mod trailing;
 
 use std::net::Shutdown;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};

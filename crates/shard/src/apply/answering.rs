@@ -6,6 +6,7 @@ use slotcast_command::needs::needs;
 use slotcast_command::reply_limit::share_limit;
 use slotcast_command::table;
 use slotcast_keyspace::locked::Needs;
+use slotcast_keyspace::parking::{Priority, is_contended};
 use slotcast_wire::args::Args;
 use slotcast_wire::reply::{Proto, Reply};
 
@@ -15,10 +16,11 @@ use crate::asker::{Asker, Occasion, PieceReply, RELAYED};
 use crate::blocking::waiters::Waiter;
 use crate::forwarding::answered::publish;
 use crate::forwarding::kept::MAX_SPARE;
+use crate::forwarding::trailing::{MAX_REPLY_BYTES, TrailingReads};
 use crate::log::mailbox::ReturnAddress;
 use crate::log::piece::{Piece, PieceStep};
 use crate::log::proposal::Unit;
-use crate::reply_size::BATCH_REPLY_BYTES;
+use crate::reply_size::{BATCH_REPLY_BYTES, estimate};
 use crate::script::job::Performed;
 use crate::script::renewal::lapses_between;
 use crate::stopwatch::Stopwatch;
@@ -57,7 +59,7 @@ impl ShardMachine {
                 // Their connection executes them when it has sent these replies.
                 _ if mark > most || mark > BATCH_REPLY_BYTES && answered >= reads_from => break,
                 PieceStep::Tagged(_) => {
-                    self.unit(entry, Asker::default(), &mut reply);
+                    self.tag(piece.trailing.take(), entry, &mut reply);
                     answered = count;
                     break;
                 }
@@ -71,7 +73,7 @@ impl ShardMachine {
                 PieceStep::Read(args) => {
                     let read = (args.as_args(), database);
                     let can_wait = answered >= reads_from || entry.left == Some(0);
-                    if can_wait && self.may_be_renewed(read, entry) {
+                    if can_wait && self.is_put_off(read, asker, mark, entry) {
                         break;
                     }
                     self.read(read, entry, asker, &mut reply);
@@ -108,6 +110,13 @@ impl ShardMachine {
         }
         let reply = PieceReply::Applied { bytes, transaction, index: entry.index, refused, times };
         (piece.reply, reply.up_to(answered, count))
+    }
+
+    /// Executes a tag that this node has proposed, with its batch. That takes no trailing reads if it has counted before.
+    fn tag(&self, trailing: Option<Box<TrailingReads>>, entry: &mut Entry<'_>, reply: &mut Reply<'_>) {
+        entry.trailing = trailing;
+        self.unit(entry, Asker::default(), reply);
+        entry.trailing = None;
     }
 
     /// Executes the effects of a job that has run on this node, and appends its replies.
@@ -159,6 +168,22 @@ impl ShardMachine {
             departure.note(&self.shard.keyspace, &unit, &[request], occasion);
         }
         is_served
+    }
+
+    /// Whether a read that no write follows is left to its connection, behind so many bytes of replies.
+    fn is_put_off(&self, read: (Args<'_>, u32), asker: Asker, written: usize, entry: &Entry<'_>) -> bool {
+        self.may_be_renewed(read, entry) || asker.author == Some(RELAYED) && !self.is_prompt(read, written)
+    }
+
+    /// Whether a trailing read would not hold up apply. Its sender could neither probe its locks nor weigh its keys.
+    fn is_prompt(&self, (args, database): (Args<'_>, u32), written: usize) -> bool {
+        let Some(command) = table::row_of(args) else { return false };
+        let Ok(needs) = needs(command, args).map(Needs::closed) else { return false };
+        let shard = self.shard.database(database);
+        if is_contended() && shard.keyspace.probe(needs.locks(), Priority::New).is_err() {
+            return false;
+        }
+        written.saturating_add(estimate(&shard.lock(&needs, 0), command, args)) <= MAX_REPLY_BYTES
     }
 
     /// Whether a read would find a key expired that a script [may still renew](crate::script::renewal). Only the leader knows its scripts.

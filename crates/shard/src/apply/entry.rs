@@ -7,6 +7,7 @@ use slotcast_raft::machine::TooNew;
 use crate::apply::delivery::Delivery;
 use crate::apply::lookahead::Lookahead;
 use crate::asker::{Asker, Occasion, PieceReply};
+use crate::forwarding::trailing::TrailingReads;
 use crate::log::mailbox::ReturnAddress;
 use crate::migration::departure::Departure;
 use crate::stopwatch::Stopwatch;
@@ -40,6 +41,8 @@ pub(crate) struct Entry<'a> {
     pub read: Option<Vec<Vec<&'a [u8]>>>,
     /// Behind a tag: the batch's messages, if this replica delivers them.
     pub delivery: Option<Box<Delivery<'a>>>,
+    /// At a tag that this node has proposed: what its sender reads behind the batch.
+    pub trailing: Option<Box<TrailingReads>>,
     /// Takes the replies to a script's writes, which nobody reads.
     pub unread: Vec<u8>,
     /// Whom to answer when all of it is applied, and what.
@@ -71,6 +74,7 @@ impl<'a> Entry<'a> {
             messages: Vec::new(),
             read: None,
             delivery: None,
+            trailing: None,
             unread: Vec::new(),
             answers: Vec::new(),
             unknown,

@@ -97,8 +97,12 @@ impl ShardMachine {
         let steps = (0..tag.units).map(|_| PieceStep::Logged).collect();
         let first_change = tag.is_tracked.then(|| self.shard.observer.count_of(entry.index));
         entry.read = tag.is_tracked.then(Vec::new);
-        let (_, answer) =
-            self.piece(Piece { asker, proto, ..Piece::of(ReturnAddress::here().0, steps) }, entry);
+        let mut piece = Piece { asker, proto, ..Piece::of(ReturnAddress::here().0, steps) };
+        if let Some(trailing) = entry.trailing.take() {
+            piece.append(*trailing);
+        }
+        let count = piece.steps.len();
+        let (_, answer) = self.piece(piece, entry);
         if let Some(first) = first_change {
             self.shard.observer.caused(entry.index, first, Cause::Batch(tag.life, tag.number));
         }
@@ -110,7 +114,7 @@ impl ShardMachine {
         });
         let (reached, answer) = match answer {
             PieceReply::Partly(reached, answer) => (reached, *answer),
-            answer => (tag.units as usize, answer),
+            answer => (count, answer),
         };
         let messages = std::mem::take(&mut entry.messages);
         let outcome = match answer {

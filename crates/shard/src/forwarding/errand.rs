@@ -89,7 +89,7 @@ pub struct Write<'a> {
     pub proto: Proto,
     /// Whether its client tracks what scripts read.
     pub is_tracked: bool,
-    /// Its jobs' reads do not count as uses of their keys.
+    /// Its reads and its jobs' reads do not count as uses of their keys.
     pub no_touch: bool,
     /// Whether it can be answered with an error in place of its first step: not for a waiter.
     pub may_fail: bool,
@@ -101,6 +101,8 @@ pub struct Write<'a> {
     pub scripts: Vec<(u32, Script<'a>)>,
     /// Its [logged messages](crate::forwarding::messages), or nothing.
     pub messages: &'a [u8],
+    /// Its [trailing reads](crate::forwarding::trailing): each one's database and RESP bytes.
+    pub reads: Vec<(u32, &'a [u8])>,
 }
 
 /// A [`Job`] without what its node adds.
@@ -165,7 +167,8 @@ impl Write<'_> {
     fn put(&self, out: &mut Vec<u8>) {
         out.push(if self.messages.is_empty() { 0 } else { 10 });
         out.extend(self.tag.bytes());
-        let manner = u8::from(self.is_tracked) | u8::from(self.no_touch) << 1;
+        let has_reads = !self.reads.is_empty();
+        let manner = u8::from(self.is_tracked) | u8::from(self.no_touch) << 1 | u8::from(has_reads) << 2;
         out.extend([(self.proto == Proto::Resp3).into(), manner, self.may_fail.into()]);
         put_short_bytes(out, self.user);
         put_short_bytes(out, self.units);
@@ -175,6 +178,12 @@ impl Write<'_> {
         });
         if !self.messages.is_empty() {
             put_short_bytes(out, self.messages);
+        }
+        if has_reads {
+            put_list(out, &self.reads, |out, (database, request)| {
+                put_short(out, (*database).into());
+                put_short_bytes(out, request);
+            });
         }
     }
 }
@@ -275,6 +284,10 @@ impl<'a> Errand<'a> {
                     units: read_short_bytes(from)?,
                     scripts: read_list(from, |from| Ok((read_number(from)?, Script::read(from)?)))?,
                     messages: if kind == 0 { &[] } else { read_short_bytes(from)? },
+                    reads: match manner & 4 {
+                        0 => Vec::new(),
+                        _ => read_list(from, |from| Ok((read_number(from)?, read_short_bytes(from)?)))?,
+                    },
                 })
             }
             [1] => Errand::Index,
@@ -355,6 +368,7 @@ mod tests {
                 units: b"units",
                 scripts,
                 messages: b"messages",
+                reads: vec![(0, b"read"), (300, b"other")],
             }),
             Errand::Index,
             Errand::Read {

@@ -15,3 +15,4 @@ pub mod queue_update;
 pub mod span;
 pub mod tag;
 pub mod tracked;
+pub mod trailing;

@@ -132,6 +132,7 @@ impl Open {
             units: &[],
             scripts: Vec::new(),
             messages: &[],
+            reads: Vec::new(),
         };
         self.withdrawn = Some(self.length());
         self.bytes = Errand::Write(bare).bytes(shard).into();
@@ -204,8 +205,8 @@ impl Outbound {
             && self.sends_queries(asker)
     }
 
-    /// Takes a piece and the bytes of its logged units. One that is relayed has only reads, or none: no replica here could execute
-    /// them between its writes.
+    /// Takes a piece and the bytes of its logged units. One that is relayed has no read before a write: no replica here could
+    /// execute it.
     pub fn submit(&self, piece: Piece, units: Vec<u8>) {
         self.submit_with_messages(piece, units, &[]);
     }
@@ -244,7 +245,7 @@ impl Outbound {
             return self.open(piece, tracked, bytes, None, false);
         }
         let sent = piece.steps.iter().filter(|step| !matches!(step, PieceStep::Read(_)));
-        debug_assert!(!self.is_relayed || sent.clone().count() == piece.steps.len());
+        debug_assert!(!self.is_relayed || sent.clone().count() == piece.last_reads());
         let kept = self.is_relayed.then_some(piece.proto);
         let number = if self.is_query(&piece.steps, piece.asker) { QUESTIONS } else { 0 };
         let tag = Tag {
@@ -265,6 +266,7 @@ impl Outbound {
             user: piece.scripts().next().map_or(&[], |job| job.caller.user()),
             units,
             messages,
+            reads: if self.is_relayed { piece.trailing_reads() } else { Vec::new() },
             scripts: (0..)
                 .zip(sent)
                 .filter_map(|(place, step)| {

@@ -16,6 +16,7 @@ use crate::asker::Asker;
 use crate::blocking::waiters::Waiter;
 use crate::fills::pending_writes::WriteGuard;
 use crate::forwarding::tag::Tag;
+use crate::forwarding::trailing::TrailingReads;
 use crate::log::condition::Condition;
 use crate::log::mailbox::ReturnAddress;
 use crate::script::job::{Job, Performed};
@@ -87,6 +88,8 @@ pub struct Piece {
     pub guard: Option<WriteGuard>,
     /// Set by the proposer: later pieces for its slots wait for as long as it lives.
     pub claim: Option<Box<Claim>>,
+    /// On a leader: what a relayed batch reads behind its last write.
+    pub trailing: Option<Box<TrailingReads>>,
 }
 
 impl Piece {
@@ -106,6 +109,7 @@ impl Piece {
             reply,
             guard: None,
             claim: None,
+            trailing: None,
         }
     }
 
@@ -121,6 +125,27 @@ impl Piece {
     /// From which step on it only reads.
     pub fn last_reads(&self) -> usize {
         self.steps.iter().rposition(|step| !matches!(step, PieceStep::Read(_))).map_or(0, |last| last + 1)
+    }
+
+    /// The database and the RESP bytes of each of those reads.
+    pub(crate) fn trailing_reads(&self) -> Vec<(u32, &[u8])> {
+        let read = |step: usize| match &self.steps[step] {
+            PieceStep::Read(args) => Some((self.setting_of(step).1, args.encoded())),
+            _ => None,
+        };
+        (self.last_reads()..self.steps.len()).filter_map(read).collect()
+    }
+
+    /// Makes reads its last steps, unless the leader has cut their batch short: they must not overtake the rest of it.
+    pub(crate) fn append(&mut self, trailing: TrailingReads) {
+        if self.steps.len() != trailing.behind {
+            return;
+        }
+        self.asker.no_touch = trailing.no_touch;
+        for (database, args) in trailing.reads {
+            self.switches.push(Switch { step: self.steps.len(), database, tracking: false });
+            self.steps.push(PieceStep::Read(args));
+        }
     }
 
     /// What it begins with, if it is of a script that has run aside.

@@ -15,11 +15,10 @@ pub fn parse_logged(encoded: &[u8], request: &mut Request) -> Option<&'static Co
 }
 
 /// Shows the arguments of such a request, whatever its command.
-pub fn with_args(encoded: &[u8], look: impl FnOnce(Args<'_>)) {
+pub fn with_args<R>(encoded: &[u8], look: impl FnOnce(Args<'_>) -> R) -> Option<R> {
     let mut request = Request::default();
-    if let Ok(Parsed::Request(_)) = RequestParser::default().parse(encoded, &Limits::TRUSTED, &mut request) {
-        look(request.args(encoded));
-    }
+    let parsed = RequestParser::default().parse(encoded, &Limits::TRUSTED, &mut request);
+    matches!(parsed, Ok(Parsed::Request(_))).then(|| look(request.args(encoded)))
 }
 
 /// Whether such a request [may allocate](Command::may_allocate). Only its name is read, which is on its third line.

@@ -14,6 +14,7 @@ use slotcast_session::entry::Entry;
 use slotcast_session::table::entry_of;
 use slotcast_shard::Shard;
 use slotcast_shard::asker::Asker;
+use slotcast_shard::forwarding::trailing::{MAX_READ_BYTES, may_trail};
 use slotcast_shard::log::mailbox::{Hold, ReturnAddress};
 use slotcast_shard::log::piece::{Piece, PieceStep, Switch};
 use slotcast_shard::reply_size::{BATCH_REPLY_BYTES, estimate};
@@ -68,10 +69,13 @@ pub struct Draft {
     /// Where its first script behind the last write begins, in steps and in bytes of units. From there on nothing needs the log.
     tail: Option<(usize, usize)>,
     has_bare_reads: bool,
+    has_jobs: bool,
     reads: usize,
     /// So many steps were looked at for their replies, which add up to about so many bytes.
     weighed_steps: usize,
     reply_bytes: usize,
+    /// Bytes of its trailing reads.
+    trailing_bytes: usize,
 }
 
 impl Draft {
@@ -92,9 +96,11 @@ impl Draft {
             query_steps: 0,
             tail: None,
             has_bare_reads: false,
+            has_jobs: false,
             reads: 0,
             weighed_steps: 0,
             reply_bytes: 0,
+            trailing_bytes: 0,
         }
     }
 
@@ -119,7 +125,8 @@ impl Draft {
             return true;
         }
         // No replica here could execute reads between the writes, and they are not to go into the log.
-        if self.shard.outbound.is_relayed && is_write != self.has_writes || is_write && self.takes_no_writes {
+        let is_mixed = is_write != self.has_writes || is_write && self.reads > 0;
+        if self.shard.outbound.is_relayed && is_mixed || is_write && self.takes_no_writes {
             return false;
         }
         if !is_write && !self.has_writes {
@@ -136,6 +143,24 @@ impl Draft {
             self.weigh_reads();
         }
         self.reply_bytes <= BATCH_REPLY_BYTES
+    }
+
+    /// Whether a plain read may come next as a [trailing one](slotcast_shard::forwarding::trailing). If so, its bytes are counted.
+    ///
+    /// It must not overtake a message. This node sends those out when it has the leader's answer, also the messages of jobs.
+    #[inline(never)]
+    pub fn takes_trailing(&mut self, (command, args): Resolved<'_>) -> bool {
+        let may_publish = self.has_jobs || !self.held.is_empty();
+        if !self.shard.outbound.is_relayed || !self.has_writes || may_publish || !may_trail(command) {
+            return false;
+        }
+        self.trailing_bytes += args.iter().map(<[u8]>::len).sum::<usize>() + args.len();
+        self.trailing_bytes <= MAX_READ_BYTES
+    }
+
+    /// Whether it ends with trailing reads.
+    pub fn has_trailing_reads(&self) -> bool {
+        self.shard.outbound.is_relayed && self.has_writes && self.reads > 0
     }
 
     /// Whether only a query could execute a step, and those before it.
@@ -160,6 +185,7 @@ impl Draft {
         }
         self.sharers = self.sharers.and(entry);
         self.reads += usize::from(matches!(step, PieceStep::Read(_)));
+        self.has_jobs |= matches!(step, PieceStep::Script(_));
         match kind {
             Kind::Write => self.tail = None,
             Kind::Script if self.has_writes && self.tail.is_none() => {

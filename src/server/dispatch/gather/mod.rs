@@ -313,6 +313,8 @@ impl<'a, 'd> Gather<'a, 'd> {
         }
         match entry.name {
             _ if entry.session.is_none() => self.place_step(entry, prepared, buf)?,
+            // A message would wait for the step before it, which the answer of a new leader lacks.
+            "multi" | "publish" | "spublish" if self.pieces[0].has_trailing_reads() => return None,
             "multi" => self.open = Some((Box::new(Block { multi: Some(entry), ..Block::default() }), false)),
             "publish" | "spublish" => self.place_message(entry, args)?,
             _ => {

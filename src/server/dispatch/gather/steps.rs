@@ -1,9 +1,11 @@
 //! How data commands join a run: writes, reads, scripts, blocking requests, and those over several slots.
 
+use slotcast_base::version;
 use slotcast_command::blocking::awaited::{Awaited, longest_wait};
 use slotcast_command::needs::needs;
 use slotcast_command::spec::{Command, Flags, Run};
 use slotcast_keyspace::locked::Needs;
+use slotcast_session::Session;
 use slotcast_session::entry::Entry;
 use slotcast_shard::Shard;
 use slotcast_shard::log::piece::PieceStep;
@@ -170,7 +172,11 @@ impl Gather<'_, '_> {
         let would_overtake = self.only_piece.is_some_and(|only| only != piece)
             || slot.is_some_and(|slot| self.channels.contains(&slot));
         // MONITOR shows a script before its calls, and other requests when they have executed.
-        if would_overtake || self.run.has_jobs && self.turn.server.monitors.look_on() || !draft.takes(kind) {
+        if would_overtake || self.run.has_jobs && self.turn.server.monitors.look_on() {
+            return None;
+        }
+        let may_trail = || kind == Kind::Read && sends_trailing_reads(self.turn, self.session);
+        if !(draft.takes(kind) || may_trail() && draft.takes_trailing(requests[0])) {
             return None;
         }
         self.admission
@@ -260,6 +266,11 @@ impl Gather<'_, '_> {
         self.note(entry, Placement::Parts { start, end: self.run.parts.len() as u16 }, None);
         Some(())
     }
+}
+
+/// Not for a client that tracks its keys or wants stamps. Its read would count as of the entry before, and its own write outdate it.
+fn sends_trailing_reads(turn: &Turn<'_>, session: &Session) -> bool {
+    turn.rules() >= version::TRAILING_READS && !session.tracking.on && !session.stamped
 }
 
 /// Whether a request waits if it finds nothing; `None`: its arguments do not tell.
