@@ -172,7 +172,8 @@ impl ShardMachine {
 
     /// Whether a read that no write follows is left to its connection, behind so many bytes of replies.
     fn is_put_off(&self, read: (Args<'_>, u32), asker: Asker, written: usize, entry: &Entry<'_>) -> bool {
-        self.may_be_renewed(read, entry) || asker.author == Some(RELAYED) && !self.is_prompt(read, written)
+        // The probe comes first, since the look at deadlines locks the slot.
+        asker.author == Some(RELAYED) && !self.is_prompt(read, written) || self.may_be_renewed(read, entry)
     }
 
     /// Whether a trailing read would not hold up apply. Its sender could neither probe its locks nor weigh its keys.
