@@ -278,6 +278,26 @@ fn a_fourth_node_is_sent_no_keys_that_have_left_its_shards() {
 }
 
 #[test]
+fn a_replacement_is_sent_no_keys_that_have_left_its_shards() {
+    let mut cluster = Cluster::start("source-replaced", &[]);
+    cluster.is_led_at_home();
+    // The tag's slot is 0.
+    let keys = named("{06S}", 0..10);
+    Cache::at(&cluster.ports).write(&keys, 1000, &[]);
+    // The source keeps some keys, so that equal digests show its arrival.
+    cluster.write(0..24);
+    migrate(&cluster, 0, 1);
+    has_slots(&cluster, 1);
+    cluster.kill(0);
+    std::fs::remove_dir_all(cluster.dir.join("0")).unwrap();
+    cluster.run(0);
+    cluster.serves();
+    cluster.has_equal_copies();
+    assert!(cluster.log(0).contains("installing a snapshot"), "the source has come as a log");
+    assert_eq!(Cache::at(&cluster.ports).count(&keys), keys.len());
+}
+
+#[test]
 fn a_node_leaves_a_cache_of_six_and_no_key_is_evicted() {
     let cluster = Cluster::of(6, "leaving-cache", &["--maxmemory-policy", "allkeys-lru"]);
     let first = cluster.ports[0];

@@ -1,4 +1,4 @@
-//! What a leader does for its group: members, the way home, and telling the cluster that it leads.
+//! What a node does for a group, mostly as its leader: members, the way home, and telling the cluster that it leads.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -25,7 +25,8 @@ const TICK: Duration = Duration::from_millis(250);
 /// After a step that failed, or a change that is not visible yet.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// Brings the group's members to what the topology wants, whenever this node leads it. Until it is shut down.
+/// Brings the group's members to what the topology wants, whenever this node leads it, and prepares the log for new ones. Until
+/// it is shut down.
 pub async fn keep_members(group: Group, identity: Arc<NodeIdentity>, view: Arc<ArcSwap<View>>) {
     let (mut state, mut topology) = (group.state(), identity.topology());
     let mut reachability = identity.bus.reachability();
@@ -33,6 +34,11 @@ pub async fn keep_members(group: Group, identity: Arc<NodeIdentity>, view: Arc<A
     loop {
         let leads = state.borrow_and_update().am_leader;
         let now = topology.borrow_and_update().clone();
+        // A source's log holds the keys of slots that have gone, which a new replica would take in vain. Followers purge too, since
+        // one may come to lead while that replica is on its way.
+        if now.migrations.is_recent_source(group.id()) {
+            group.purge_first_entry();
+        }
         let silent = if group.id() == GroupId::META {
             identity.silent(&now)
         } else {
@@ -54,12 +60,6 @@ pub async fn keep_members(group: Group, identity: Arc<NodeIdentity>, view: Arc<A
                 || !Arc::ptr_eq(&now, &topology.borrow())
                 || step != next(&group, &mut home, &wanted, &identity)
             {
-                step = MembershipStep::Nothing;
-            }
-        }
-        if matches!(step, MembershipStep::AddLearner(..)) && is_resized(&now, group.id()) {
-            group.purge_first_entry().await;
-            if !Arc::ptr_eq(&now, &topology.borrow()) {
                 step = MembershipStep::Nothing;
             }
         }
@@ -86,13 +86,6 @@ pub async fn keep_members(group: Group, identity: Arc<NodeIdentity>, view: Arc<A
             sleep_until(next_look).await;
         }
     }
-}
-
-/// Whether a replica moves of a shard whose slots have changed. Its log may hold the keys of slots that have gone, which would be sent in
-/// vain and take memory for a while.
-fn is_resized(topology: &Topology, group: GroupId) -> bool {
-    topology.migrations.epoch_of(group) > 0
-        && topology.shards.get(&group).is_some_and(|shard| !shard.leaving.is_empty())
 }
 
 fn next(group: &Group, home: &mut HomeWatch, wanted: &Wanted, identity: &NodeIdentity) -> MembershipStep {

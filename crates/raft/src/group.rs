@@ -180,6 +180,11 @@ impl Group {
         }
     }
 
+    /// From now on this member sends a snapshot to a follower without any entry, whenever it leads. Other followers notice nothing.
+    pub fn purge_first_entry(&self) {
+        self.0.outside.must_purge.store(true, Ordering::Relaxed);
+    }
+
     /// Whether the state here is at most so much older than the leader's.
     pub fn is_within(&self, limit: Duration, now: Instant) -> bool {
         let is_sound = self.0.condemned.get().is_none() && self.0.outside.progress.halted().is_none();

@@ -354,7 +354,7 @@ impl Driver {
         }
     }
 
-    /// Keeps the log within its memory; what has to be purged for that.
+    /// Keeps the log within its memory; what has to be purged for that, or so that followers without entries get a snapshot.
     fn trim(&self, metrics: &Metrics, lacking: &Lacking) -> Option<Purge> {
         let Inside { log, log_limit, backlog_limit, options, outside, .. } = &*self.inside;
         let limit = options.log_bytes.min(log_limit.load(Ordering::Relaxed));

@@ -7,7 +7,6 @@ mod leaving;
 pub mod membership;
 pub mod pledge;
 mod propose;
-mod purging;
 pub(crate) mod queue;
 mod roles;
 mod stall;

@@ -71,7 +71,8 @@ pub struct Outside {
     pub log: OnceLock<LogStore>,
     /// Entries before this index are wanted away now: a follower that needs them gets a snapshot.
     pub floor: AtomicU64,
-    /// A follower takes the log not even from its beginning. openraft sends a snapshot only once something is purged.
+    /// The log is not to be sent from its beginning, or a follower has refused it there. openraft sends a snapshot only once
+    /// something is purged.
     pub must_purge: AtomicBool,
     /// Snapshots being sent or just sent, by number: the log after them must stay.
     pub cuts: Mutex<BTreeMap<u64, KeptFrom>>,
@@ -80,6 +81,12 @@ pub struct Outside {
 }
 
 impl Outside {
+    /// Whether the log's first entry is sent to nobody. That begins before the purge, which waits for the driver's next looks.
+    pub fn withholds_first_entry(&self) -> bool {
+        // Only what is applied can be purged, and a new group needs its followers for that.
+        self.must_purge.load(Ordering::Relaxed) && self.progress.applied() > 0
+    }
+
     /// What this member says with an answer to an append.
     pub fn promise(&self) -> Promise {
         let clock = self.clock.as_ref().map_or(0, |log| log.clock().machine());

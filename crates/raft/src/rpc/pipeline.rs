@@ -212,7 +212,9 @@ impl<'s, S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Pipeline<'s
     fn send(&mut self, mut request: AppendEntriesRequest<TypeConfig>) -> RpcResult<()> {
         let prev = request.prev_log_id;
         let next_needed = prev.map_or(0, |id| id.index + 1);
-        if next_needed < self.client.outside.floor.load(Ordering::Relaxed) {
+        let outside = &self.client.outside;
+        let is_withheld = prev.is_none() && !request.entries.is_empty() && outside.withholds_first_entry();
+        if is_withheld || next_needed < outside.floor.load(Ordering::Relaxed) {
             return Err(unreachable(AnyError::error(
                 "too far behind for the log kept; it shall get a snapshot",
             )));

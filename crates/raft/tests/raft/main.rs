@@ -31,7 +31,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::cluster::{
-    Cluster, GROUP, Journal, PATIENCE, PATIENT, becomes, eventually, host_of, in_virtual_time, network,
+    Cluster, GROUP, Journal, Node, PATIENCE, PATIENT, becomes, eventually, host_of, in_virtual_time, network,
     numbered, propose, purged, write, write_all,
 };
 
@@ -112,6 +112,33 @@ async fn a_new_member_catches_up_by_snapshot_and_takes_the_place_of_a_lost_one()
     eventually("the newcomer to have all", || (cluster.journal(24).len() == 2_001).then_some(())).await;
     assert_eq!(cluster.journal(24), cluster.journal(leader.member()));
     assert_eq!(cluster.journal(24)[17], numbered(17, 1000));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_member_gets_a_snapshot_as_soon_as_the_first_entry_is_to_be_purged() {
+    let network = network(1);
+    let cluster = Cluster::start_on(Some(&network), 1 << 20).await;
+    let leader = cluster.leader(&[11, 12, 13]).await;
+    write_all(&leader, (0..10).map(|n| numbered(n, 0))).await;
+    let node = Node::start(4, Some(&network)).await;
+    let (_newcomer, journal) = node.join(14, 1 << 20).await;
+    leader.purge_first_entry();
+    leader.add_learner(14, node.as_member()).await.unwrap();
+    eventually("the newcomer to have all", || (journal.0.lock().len() == 10).then_some(())).await;
+    assert_eq!(journal.installed(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_group_forms_although_its_first_entry_is_to_be_purged() {
+    let cluster = Cluster::start_on(Some(&network(1)), 1 << 20).await;
+    for (group, _) in &cluster.members {
+        group.purge_first_entry();
+    }
+    let leader = cluster.leader(&[11, 12, 13]).await;
+    assert!(matches!(write(&leader, "first").await, Outcome::Applied { .. }));
+    for member in [11, 12, 13] {
+        eventually("all to apply", || (cluster.journal(member) == ["first"]).then_some(())).await;
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -224,6 +224,11 @@ impl Migrations {
         self.changed.get(&shard).map_or(0, |changed| changed.epoch)
     }
 
+    /// Whether a shard is the source of a migration that is open, or still shown.
+    pub fn is_recent_source(&self, shard: GroupId) -> bool {
+        self.open.iter().chain(&self.over).any(|migration| migration.from == shard)
+    }
+
     /// How many slots are on their way.
     pub fn left(&self, owned: &SlotMap) -> usize {
         self.open.iter().map(|open| open.left(owned)).sum()
