@@ -147,6 +147,27 @@ fn reads_go_on_while_all_disks_hang() {
 }
 
 #[test]
+fn reads_go_on_when_only_the_preferred_leaders_disk_recovers() {
+    let nodes = Nodes::start(NODES, "home-recovers", &[]);
+    let probes = nodes.watch();
+    nodes.disks[0].hang();
+    nodes.cluster.says(0, "shard-1: leadership went to");
+    nodes.cluster.write(20..40);
+    probes.wait_until_served();
+    let begun = Instant::now();
+    for disk in &nodes.disks[1..] {
+        disk.hang();
+    }
+    nodes.disks[0].heal();
+    std::thread::sleep(LONG_HANG);
+    assert_served(&probes, Access::Reads, begun);
+    for disk in &nodes.disks {
+        disk.heal();
+    }
+    nodes.cluster.is_led_at_home();
+}
+
+#[test]
 fn an_early_fill_that_cannot_commit_holds_up_only_its_own_key_at_a_follower() {
     let flags = ["--fill-ack", "leader", "--maxmemory", "1gb", "--maxmemory-policy", "allkeys-lru"];
     let nodes = Nodes::start(NODES, "stuck-fill", &flags);

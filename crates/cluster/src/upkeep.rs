@@ -31,6 +31,7 @@ pub async fn keep_members(group: Group, identity: Arc<NodeIdentity>, view: Arc<A
     let (mut state, mut topology) = (group.state(), identity.topology());
     let mut reachability = identity.bus.reachability();
     let (mut home, mut draining) = (HomeWatch::default(), Draining::default());
+    let mut proven_heir = None;
     loop {
         let leads = state.borrow_and_update().am_leader;
         let now = topology.borrow_and_update().clone();
@@ -39,20 +40,24 @@ pub async fn keep_members(group: Group, identity: Arc<NodeIdentity>, view: Arc<A
         if now.migrations.is_recent_source(group.id()) {
             group.purge_first_entry();
         }
-        let silent = if group.id() == GroupId::META {
-            identity.silent(&now)
-        } else {
-            now.nodes.keys().copied().filter(|id| !identity.bus.is_available(*id)).collect()
-        };
         let cut_off = view.load().cut_off_nodes();
-        let mut wanted = wanted(&now, group.id(), &silent, &cut_off);
-        // The metadata group has no preferred leader, but nobody could propose anything to this one.
-        if group.id() == GroupId::META && cut_off.contains(&identity.site.me) {
-            let is_fit = |node: NodeId| !cut_off.contains(&node) && identity.bus.is_available(node);
-            wanted.home = wanted.voters.iter().find(|(_, member)| is_fit(member.node)).map(|(id, _)| *id);
-        }
+        let wanted = wanted_here(&now, group.id(), &cut_off, &identity);
         draining.note(&now, group.id());
         let mut step = next(&group, &mut home, &wanted, &identity);
+        let just_proven = proven_heir.take();
+        if let MembershipStep::TransferTo(heir) = step
+            && just_proven != Some(heir)
+            && may_keep_lead(identity.site.me, &now, &wanted, &cut_off)
+        {
+            if group.prove_disks(heir).await {
+                // The proof has taken time, so the step is decided anew.
+                proven_heir = Some(heir);
+                continue;
+            }
+            tracing::debug!("{}: the leadership stays, as too few disks sync quickly", group.id());
+            home.restart();
+            step = MembershipStep::Nothing;
+        }
         if matches!(step, MembershipStep::ChangeVoters(_) | MembershipStep::RemoveLearner(_)) {
             // Asking takes time, in which the step may become outdated.
             let waits = draining.goes_on(&now, group.id(), &identity.bus).await;
@@ -95,6 +100,33 @@ fn next(group: &Group, home: &mut HomeWatch, wanted: &Wanted, identity: &NodeIde
     let unreachable: BTreeSet<NodeId> = nodes.filter(|node| !identity.bus.is_available(*node)).collect();
     let (me, now) = (group.member(), Instant::now());
     home.next(&Situation { me, state: &state, wanted, unreachable: &unreachable, now })
+}
+
+/// Whom a topology wants in a group, given the nodes that this one hears.
+fn wanted_here(
+    topology: &Topology,
+    group: GroupId,
+    cut_off: &BTreeSet<NodeId>,
+    identity: &NodeIdentity,
+) -> Wanted {
+    let silent = if group == GroupId::META {
+        identity.silent(topology)
+    } else {
+        topology.nodes.keys().copied().filter(|id| !identity.bus.is_available(*id)).collect()
+    };
+    let mut wanted = wanted(topology, group, &silent, cut_off);
+    // The metadata group has no preferred leader, but nobody could propose anything to this one.
+    if group == GroupId::META && cut_off.contains(&identity.site.me) {
+        let is_fit = |node: NodeId| !cut_off.contains(&node) && identity.bus.is_available(node);
+        wanted.home = wanted.voters.iter().find(|(_, member)| is_fit(member.node)).map(|(id, _)| *id);
+    }
+    wanted
+}
+
+/// Whether a handover can wait for better disks: this node is to stay a voter, and clients can find and use it.
+fn may_keep_lead(me: NodeId, topology: &Topology, wanted: &Wanted, cut_off: &BTreeSet<NodeId>) -> bool {
+    let stays = wanted.voters.values().any(|voter| voter.node == me);
+    stays && !cut_off.contains(&me) && !topology.has_stale_name(me)
 }
 
 /// Whom a topology wants in a group, while these nodes are silent: for long, if it is the metadata group.
@@ -231,5 +263,20 @@ mod tests {
         let member = Member { node: b, addr: ([127, 0, 0, 1], 2).into() };
         let (voters, learners) = (BTreeMap::from([(4, member)]), BTreeMap::new());
         assert_eq!(second, Wanted { voters, learners, home: Some(4), next_member: 5 });
+    }
+
+    #[test]
+    fn a_leader_that_leaves_or_is_out_of_reach_does_not_wait_for_disks() {
+        let [me, other] = [1, 2].map(|n| NodeId::from_bytes([n; 20]));
+        let addr = ([127, 0, 0, 1], 1).into();
+        let staying =
+            Wanted { voters: BTreeMap::from([(1, Member { node: me, addr })]), ..Wanted::default() };
+        let mut topology = Topology::default();
+        let nobody = BTreeSet::new();
+        assert!(may_keep_lead(me, &topology, &staying, &BTreeSet::from([other])));
+        assert!(!may_keep_lead(me, &topology, &staying, &BTreeSet::from([me])));
+        assert!(!may_keep_lead(me, &topology, &Wanted::default(), &nobody));
+        topology.nodes.insert(me, Node { name_is_stale: true, ..Node::new("h", 1, addr) });
+        assert!(!may_keep_lead(me, &topology, &staying, &nobody));
     }
 }

@@ -41,6 +41,8 @@ use crate::workers::Strand;
 
 /// Time for a disk to take a log.
 pub const FLUSH_TIMEOUT: Duration = Duration::from_secs(10);
+/// How a member without a disk refuses a [`Message::Flush`]. Leaders recognize these words, which all releases use for it.
+pub const NO_DISK: &str = "that is not on this disk";
 /// Between two attempts to have a cut while another is being pulled.
 const ANOTHER_CUT: Duration = Duration::from_millis(50);
 
@@ -156,10 +158,11 @@ impl Inside {
             Message::LastChange => {
                 Answer::LastChange(*self.raft.metrics().borrow_watched().membership_config.log_id())
             }
+            Message::Flush(_) if self.log.behind_it().is_none() => Answer::Refused(NO_DISK.into()),
             Message::Flush(index) => {
                 match Box::pin(timeout(FLUSH_TIMEOUT, self.log.is_on_disk(index))).await {
                     Ok(true) => Answer::Accepted,
-                    _ => Answer::Refused("that is not on this disk".into()),
+                    _ => Answer::Refused("this disk has not taken that".into()),
                 }
             }
             Message::Leave(member) => match Box::pin(self.spares(member)).await {

@@ -6,6 +6,7 @@ pub(crate) mod inside;
 mod leaving;
 pub mod membership;
 pub mod pledge;
+mod proof;
 mod propose;
 pub(crate) mod queue;
 mod roles;

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use slotcast_raft::proposal::Outcome;
 use slotcast_raft::wal::backlog::APPEND_BYTES;
 use slotcast_raft::wal::speed::Speed;
+use slotcast_raft::wal::timing::DiskState;
 use slotcast_raft::wal::trust::Sync;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -120,6 +121,49 @@ fn an_election_ends_within_five_syncs() {
             assert!(timeout(5 * sync, machines.leader()).await.is_ok(), "seed {seed}");
         });
     }
+}
+
+/// The group is idle, so nobody knows of the slow disks before the leader asks.
+#[test]
+fn a_proof_takes_the_heirs_disk_and_a_majority_and_waits_for_no_other() {
+    let cases: [(&[usize], bool); 6] =
+        [(&[], true), (&[0], true), (&[2], true), (&[1], false), (&[0, 2], false), (&[0, 1, 2], false)];
+    for (slow, is_proven) in cases {
+        for sync in MODES {
+            in_virtual_time(async {
+                let (machines, members) = settled(6, sync).await;
+                sleep(2 * SECOND).await;
+                for n in slow {
+                    machines.disks[members[*n]].set_speed(Speed { sync: SECOND, ..Speed::default() });
+                }
+                let [leader, heir] = [0, 1].map(|n| &machines.life(members[n]).group);
+                let begun = Instant::now();
+                assert_eq!(leader.prove_disks(heir.member()).await, is_proven, "slow: {slow:?}");
+                assert!(leader.lease().is_valid(Instant::now()));
+                assert!(!is_proven || begun.elapsed() < SECOND / 4, "it has waited for {slow:?}");
+            });
+        }
+    }
+}
+
+#[test]
+fn a_proof_does_not_stall_disks_that_are_known_to_be_slow() {
+    in_virtual_time(async {
+        let (machines, [leader, heir, third]) = settled(7, Sync::Background).await;
+        for n in [leader, third] {
+            machines.disks[n].set_speed(Speed { sync: 2 * SECOND, ..Speed::default() });
+        }
+        machines.write(payloads(10..11).into_iter()).await;
+        sleep(5 * SECOND).await;
+        let group = &machines.life(leader).group;
+        assert!(!group.prove_disks(machines.life(heir).group.member()).await);
+        for _ in 0..50 {
+            sleep(SECOND / 10).await;
+            assert!(
+                group.state().borrow().followers.values().all(|follower| follower.disk != DiskState::Bad)
+            );
+        }
+    });
 }
 
 #[test]

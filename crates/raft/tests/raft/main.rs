@@ -159,6 +159,14 @@ async fn leadership_is_handed_over_in_milliseconds() {
     assert_eq!(leader.transfer_leader(to).await, Err(GroupError::NotLeader { leader: Some(to) }));
 }
 
+#[tokio::test(start_paused = true)]
+async fn members_without_disks_have_none_to_prove() {
+    let cluster = Cluster::start_on(Some(&network(5)), 1 << 20).await;
+    let leader = cluster.leader(&[11, 12, 13]).await;
+    let heir = [11, 12, 13].into_iter().find(|id| *id != leader.member()).unwrap();
+    assert!(leader.prove_disks(heir).await);
+}
+
 #[tokio::test]
 async fn a_follower_names_the_leader_and_certainly_did_nothing() {
     let cluster = Cluster::start(1 << 20).await;
