@@ -69,7 +69,7 @@ pub struct Outside {
     pub disk: Mutex<DiskState>,
     /// This member's log, once that is restored.
     pub log: OnceLock<LogStore>,
-    /// Entries before this index are wanted away now: a follower that needs them gets a snapshot.
+    /// Entries before this index are wanted away now: a stream that goes on with them ends, and its follower gets a snapshot.
     pub floor: AtomicU64,
     /// The log is not to be sent from its beginning, or a follower has refused it there. openraft sends a snapshot only once
     /// something is purged.

@@ -2,7 +2,7 @@
 //!
 //! openraft itself puts no limit of time on such a stream, and a follower that is hung (or too far behind) would
 //! keep the leader from ever purging its log; so a stream whose answers stop coming, or whose follower needs
-//! entries the log wants to get rid of, ends here as "unreachable". openraft then purges and sends a snapshot.
+//! more entries that the log wants to get rid of, ends here as "unreachable". openraft then purges and sends a snapshot.
 //!
 //! openraft tells of each commit in a request of its own. While entries follow each other that doubles the messages, so
 //! such a request is held back for a moment: the next one with entries says the same.
@@ -214,7 +214,10 @@ impl<'s, S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Pipeline<'s
         let next_needed = prev.map_or(0, |id| id.index + 1);
         let outside = &self.client.outside;
         let is_withheld = prev.is_none() && !request.entries.is_empty() && outside.withholds_first_entry();
-        if is_withheld || next_needed < outside.floor.load(Ordering::Relaxed) {
+        // A probe has entries in its first request only. openraft may plan it at the log's oldest entry, and sends it after a pause.
+        // While writes go on, the floor has passed that entry by then, each time, though the follower may lack only the last few.
+        let may_be_probe = self.last.is_none() || request.entries.is_empty();
+        if is_withheld || !may_be_probe && next_needed < outside.floor.load(Ordering::Relaxed) {
             return Err(unreachable(AnyError::error(
                 "too far behind for the log kept; it shall get a snapshot",
             )));

@@ -12,6 +12,7 @@ mod durable;
 mod lease;
 mod leaving;
 mod pauses;
+mod probing;
 mod scale;
 mod slow;
 mod upkeep;
