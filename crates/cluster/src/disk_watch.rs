@@ -99,11 +99,11 @@ fn log_change(before: &Condition, now: &Condition) {
 /// can: where all disks are bad, this leader is the only one that could serve reads.
 async fn hand_over(group: &Group, wal: &Wal, identity: &NodeIdentity) {
     let state = group.state().borrow().clone();
-    let may_lead = |id: &MemberId| {
+    let may_lead = |state: &GroupState, id: &MemberId| {
         state.followers.get(id).is_some_and(|follower| follower.disk != DiskState::Bad)
             && state.voters.get(id).is_some_and(|voter| identity.bus.is_available(voter.node))
     };
-    let candidates: Vec<MemberId> = state.voters.keys().copied().filter(may_lead).collect();
+    let candidates: Vec<MemberId> = state.voters.keys().copied().filter(|id| may_lead(&state, id)).collect();
     // A disk that is only cramped still takes part.
     let own = usize::from(*wal.condition().borrow() == Condition::Good);
     let suffice = |others: &[MemberId]| !others.is_empty() && others.len() + own > state.voters.len() / 2;
@@ -112,8 +112,10 @@ async fn hand_over(group: &Group, wal: &Wal, identity: &NodeIdentity) {
     }
     let limit = (wal.timing().lag / 2).clamp(PROOF.0, PROOF.1);
     let prove = async |id: MemberId| group.flushes(id, 0, limit).await.then_some(id);
-    let heirs: Vec<MemberId> =
-        join_all(candidates.into_iter().map(prove)).await.into_iter().flatten().collect();
+    let proven = join_all(candidates.into_iter().map(prove)).await;
+    // A disk may have filled meanwhile, which its sync does not show.
+    let state = group.state().borrow().clone();
+    let heirs: Vec<MemberId> = proven.into_iter().flatten().filter(|id| may_lead(&state, id)).collect();
     // Disks that have stalled together also recover together, and then the others' are no better.
     let has_caught_up = async {
         let is_stalled = *wal.condition().borrow() == Condition::Stalled;

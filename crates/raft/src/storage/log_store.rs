@@ -117,7 +117,7 @@ impl LogStore {
     pub fn review_disk(&self, now: Instant) -> DiskState {
         let Some((wal, _)) = &self.durable else { return DiskState::Good };
         wal.review(now);
-        match wal.is_bad() {
+        match wal.is_bad() || wal.was_just_full(now) {
             true => DiskState::Bad,
             false if wal.timing().sync >= SLOW_SYNC => DiskState::Slow,
             false => DiskState::Good,

@@ -20,7 +20,7 @@ use crate::wal::flusher::Flusher;
 use crate::wal::places;
 use crate::wal::record::{Kind, Record};
 use crate::wal::shared::{Shared, Way};
-use crate::wal::timing::DiskTiming;
+use crate::wal::timing::{DiskTiming, RECOVERY};
 use crate::wal::trust::Sync;
 use crate::wal::writer::{Sizes, Writer};
 use crate::wal::{Key, NODE};
@@ -256,6 +256,11 @@ impl Wal {
     /// Whether the disk is stalled, cramped, full or failed, so that other nodes should lead.
     pub fn is_bad(&self) -> bool {
         self.shared.is_cramped.load(Ordering::Relaxed) || *self.shared.condition.borrow() != Condition::Good
+    }
+
+    /// Whether the disk has only just found room. That may last for a few writes only, which a sync does not show.
+    pub fn was_just_full(&self, now: Instant) -> bool {
+        self.shared.front.lock().found_room_at.is_some_and(|at| now < at + RECOVERY)
     }
 
     /// Says that the node stops in order, and waits for the disk. Blocks. Nothing should be appended after it.

@@ -58,6 +58,8 @@ pub struct Front {
     is_scheduled: bool,
     is_stalled: bool,
     is_full: bool,
+    /// When the disk last ceased to be full.
+    pub found_room_at: Option<Instant>,
     pub failed: Option<String>,
 }
 
@@ -79,6 +81,7 @@ impl Shared {
             is_scheduled: false,
             is_stalled: false,
             is_full: false,
+            found_room_at: None,
             failed: None,
         };
         Shared {
@@ -183,6 +186,9 @@ impl Shared {
         let failure = writer.failure().filter(|_| front.failed.is_none());
         if failure.is_none() && front.is_full == writer.is_full() {
             return false;
+        }
+        if front.is_full && !writer.is_full() {
+            front.found_room_at = Some(Instant::now());
         }
         front.is_full = writer.is_full();
         if let Some(why) = failure {

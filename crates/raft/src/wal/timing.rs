@@ -16,8 +16,8 @@ const LATE_SYNC: Duration = Duration::from_secs(1);
 const LATE_CALL: Duration = Duration::from_secs(3);
 /// A disk is stalled once it has been seen late for so long. One look proves nothing: the process may have been paused.
 const CONFIRMATION: Duration = Duration::from_millis(200);
-/// A disk stays stalled for so long after it was last late.
-const RECOVERY: Duration = Duration::from_secs(2);
+/// A disk stays stalled for so long after it was last late, and gets no leadership for so long after it was full.
+pub const RECOVERY: Duration = Duration::from_secs(2);
 /// A write that takes so long moves the next ones off the event loop: two for each such time that it took,
 const SLOW_WRITE: Duration = Duration::from_millis(1);
 /// and at most so many.
@@ -31,7 +31,7 @@ pub enum DiskState {
     Good = 0,
     /// Its syncs are slow: the node keeps its leaderships, and gets none back.
     Slow = 1,
-    /// It is stalled, cramped, full or failed: others should lead.
+    /// It is stalled, cramped or failed, or is or was just full: others should lead.
     Bad = 2,
 }
 

@@ -166,6 +166,25 @@ fn a_proof_does_not_stall_disks_that_are_known_to_be_slow() {
     });
 }
 
+/// The room that it has found may last for a few writes only, so it is no place for a leadership yet.
+#[test]
+fn a_disk_that_was_full_counts_as_bad_for_a_while() {
+    in_virtual_time(async {
+        let (machines, [leader, sick, _]) = settled(8, Sync::Background).await;
+        let group = &machines.life(leader).group;
+        let said = || group.state().borrow().followers[&machines.life(sick).group.member()].disk;
+        machines.disks[sick].limit(Some(0));
+        machines.write([Bytes::from(vec![7; 1 << 20])].into_iter()).await;
+        eventually("a full disk", || (said() == DiskState::Bad).then_some(())).await;
+        machines.disks[sick].limit(None);
+        sleep(SECOND * 3 / 2).await;
+        assert_eq!(machines.life(sick).journal.0.lock().len(), 11);
+        assert_eq!(said(), DiskState::Bad);
+        sleep(2 * SECOND).await;
+        assert_eq!(said(), DiskState::Good);
+    });
+}
+
 #[test]
 fn slow_disks_recover_from_a_power_loss() {
     in_virtual_time(async {
