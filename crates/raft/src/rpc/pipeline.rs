@@ -214,9 +214,9 @@ impl<'s, S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Pipeline<'s
         let next_needed = prev.map_or(0, |id| id.index + 1);
         let outside = &self.client.outside;
         let is_withheld = prev.is_none() && !request.entries.is_empty() && outside.withholds_first_entry();
-        // A probe has entries in its first request only. openraft may plan it at the log's oldest entry, and sends it after a pause.
+        // A probe is a single request with entries. openraft may plan it at the log's oldest entry, and sends it after a pause.
         // While writes go on, the floor has passed that entry by then, each time, though the follower may lack only the last few.
-        let may_be_probe = self.last.is_none() || request.entries.is_empty();
+        let may_be_probe = self.last.is_none() && !request.entries.is_empty();
         if is_withheld || !may_be_probe && next_needed < outside.floor.load(Ordering::Relaxed) {
             return Err(unreachable(AnyError::error(
                 "too far behind for the log kept; it shall get a snapshot",
