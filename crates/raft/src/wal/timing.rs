@@ -16,7 +16,7 @@ const LATE_SYNC: Duration = Duration::from_secs(1);
 const LATE_CALL: Duration = Duration::from_secs(3);
 /// A disk is stalled once it has been seen late for so long. One look proves nothing: the process may have been paused.
 const CONFIRMATION: Duration = Duration::from_millis(200);
-/// A disk stays stalled for so long after it was last late, and gets no leadership for so long after it was full.
+/// A disk stays stalled for so long after it was last late, and is reported as bad for so long after it was full.
 pub const RECOVERY: Duration = Duration::from_secs(2);
 /// A write that takes so long moves the next ones off the event loop: two for each such time that it took,
 const SLOW_WRITE: Duration = Duration::from_millis(1);
